@@ -204,10 +204,10 @@ fn backend() -> std::net::SocketAddr {
 
 /// The copy loop, from a TCP backend to a client that is always ready.
 fn relay(criterion: &mut Criterion) {
-    let proxy = ServiceProxy::new(vec![PortConfig::new(
-        80,
-        PortTarget::backends([BackendAddress::Tcp(backend())]),
-    )]);
+    let proxy = ServiceProxy::new(
+        vec![PortConfig::new(80, PortTarget::backends([BackendAddress::Tcp(backend())]))],
+        Default::default(),
+    );
     let mut group = criterion.benchmark_group("relay");
     group.throughput(Throughput::Bytes(BODY_BYTES as u64)).sample_size(20);
     group.bench_function("a body of 4 MiB from a backend", |bencher| {

@@ -7,11 +7,10 @@ use crate::tree::{File, Tree};
 
 /// One concept with a type in each of two areas: as it is configured, as it runs, as it is
 /// reported, or for each of two inputs.
-const ONE_CONCEPT: &[&str] = &["Grant", "Instance", "Tone"];
+const ONE_CONCEPT: &[&str] = &["Grant", "Tone"];
 
 /// Parts of the paths of files that only tests have, or that stand in for a feature that is off.
-/// The circuit engine's names are its own: one driver alone uses them.
-const NOT_COUNTED: &[&str] = &["crates/circuit/", "/tests", "/simulation.rs", "/worlds.rs", "/no_"];
+const NOT_COUNTED: &[&str] = &["/tests", "/simulation.rs", "/worlds.rs", "/no_"];
 
 /// Names that several types have.
 pub fn check(tree: &Tree) -> Findings {

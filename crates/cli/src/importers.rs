@@ -19,6 +19,7 @@ mod yaml;
 
 use std::path::{Path, PathBuf};
 
+use rustbalance_config::problem::wrong_config;
 use rustbalance_config::{ConfigError, FullConfig, Problem};
 use rustbalance_vault::client_keys::{self, ClientFile, ClientFileError};
 
@@ -57,10 +58,10 @@ pub(crate) fn check_result(
     let Err(error) = FullConfig::from_text(&text, file) else { return Ok(()) };
     let problems = error.problems().iter().filter(|problem| !is_expected(problem)).map(|problem| {
         let reason = format!("`check` would refuse this key of the result: {}", problem.reason);
-        Problem { line: None, reason, ..problem.clone() }
+        Problem::nowhere(&problem.key, reason, &problem.fix)
     });
     let problems: Vec<_> = problems.collect();
-    if problems.is_empty() { Ok(()) } else { Err(ConfigError::wrong(file, problems)) }
+    if problems.is_empty() { Ok(()) } else { Err(wrong_config(file, problems)) }
 }
 
 /// Resolves `path` against the directory of `file`. The result is absolute, unless the working

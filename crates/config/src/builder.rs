@@ -351,7 +351,7 @@ mod tests {
         let PortTarget::Backends(found) = &shop.ports[0].target else { panic!("backends") };
         assert_eq!((found.len(), &found[1].address), (2, &backend));
         let handler = BackendAddress::Handler("app".to_owned());
-        assert!(shop.ports[1].target.any(|address| *address == handler));
+        assert!(shop.ports[1].target.addresses().any(|address| *address == handler));
         assert_eq!((shop.ports[1].virtual_first, shop.ports[1].queue_max), (81, 7));
         assert_eq!(other.ports[0].target, PortTarget::Hello);
     }

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use crate::full::FullConfig;
 use crate::keys::RawConfig;
-use crate::problem::{ConfigError, Problem};
+use crate::problem::{ConfigError, Problem, wrong_config};
 
 mod added;
 mod admin;
@@ -41,6 +41,6 @@ pub(crate) fn from_raw(
 ) -> Result<FullConfig, ConfigError> {
     match check::check(raw, file, &mut problems) {
         Some(config) if problems.is_empty() => Ok(config),
-        _ => Err(ConfigError::wrong(file, problems)),
+        _ => Err(wrong_config(file, problems)),
     }
 }

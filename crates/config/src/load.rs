@@ -7,7 +7,7 @@ use crate::checked::from_raw;
 use crate::full::FullConfig;
 use crate::keys::RawConfig;
 use crate::limits::CONFIG_FILE_BYTES_MAX;
-use crate::problem::{ConfigError, Problem};
+use crate::problem::{ConfigError, Problem, wrong_config};
 use crate::raw;
 
 impl FullConfig {
@@ -34,7 +34,7 @@ impl FullConfig {
             Err(error) => {
                 let reason = format!("this cannot be written as TOML ({error})");
                 let problem = Problem::nowhere("", reason, "give tables, lists, texts and numbers");
-                Err(ConfigError::wrong(&file, vec![problem]))
+                Err(wrong_config(&file, vec![problem]))
             }
         }
     }
@@ -72,7 +72,7 @@ pub fn with_imported(
         let reason = "the services are those of OnionBalance's configuration";
         let fix = "take [[service]] out here, or convert with `rustbalance import onionbalance`";
         problems.push(service.place.problem(reason, fix));
-        return Err(ConfigError::wrong(file, problems));
+        return Err(wrong_config(file, problems));
     }
     problems.extend(unexpected);
     from_raw(merge(raw, imported), file, problems)
@@ -98,7 +98,7 @@ fn read_raw(text: &str, file: &Path) -> Result<(RawConfig, Vec<Problem>), Config
     let (raw, problems) = raw::read(text);
     // A syntax error is the only kind of problem whose `key` is empty.
     if problems.iter().any(|problem| problem.key.is_empty()) {
-        return Err(ConfigError::wrong(file, problems));
+        return Err(wrong_config(file, problems));
     }
     Ok((raw, problems))
 }

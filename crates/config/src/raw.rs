@@ -28,7 +28,7 @@ pub(crate) fn read(text: &str) -> (RawConfig, Vec<Problem>) {
             let message = error.message().replace('\n', ", ");
             (format!("this is not TOML ({message}{key})"), "correct the line; see https://toml.io")
         });
-        document.problems.push(Problem { line, key: String::new(), reason, fix: fix.to_owned() });
+        document.problems.push(Problem::at(line, "", reason, fix));
     }
     if !document.problems.is_empty() {
         // After a syntax error the parser's result is a guess, and would cause misleading errors.

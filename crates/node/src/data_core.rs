@@ -24,7 +24,9 @@ use crate::registry::{ServiceRegistry, ServiceShared};
 use crate::stacks::Stacks;
 use rustbalance_link::LinkRecord;
 use rustbalance_onion::instance_table::LocalInstance;
-use rustbalance_onion::{Instance, InstanceEntry, Instances, ServeStream, Service, SessionStream};
+use rustbalance_onion::{
+    InstanceEntry, InstanceTask, Instances, ServeStream, Service, SessionStream,
+};
 use rustbalance_proxy::handoff::Handoff;
 use rustbalance_proxy::{ServiceProxy, StreamOutcome};
 use rustbalance_runtime::{self as runtime, CoreId, pinning};
@@ -370,7 +372,7 @@ impl DataCore {
                 () = entry.reaches(Stage::Leaves) => {}
             }
         };
-        let instance = Instance::new(Arc::clone(&service.service), local, pool);
+        let instance = InstanceTask::new(Arc::clone(&service.service), local, pool);
         tokio::select! {
             () = instance.run(proxy, close_points) => {}
             () = entry.reaches(Stage::Gone) => {}

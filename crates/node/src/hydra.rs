@@ -538,7 +538,7 @@ fn reported_hsdirs_without(service: &ServiceShared, local: &LocalInstance) -> Up
 /// descriptors, the one that has reached the fewest HSDirs counts.
 fn hsdirs_without(descriptors: &[LiveDescriptor], instance: usize) -> UpdatedHsDirs {
     let updated = |descriptor: &LiveDescriptor| match descriptor.reach() {
-        _ if descriptor.names(instance) => UpdatedHsDirs::Zero,
+        _ if descriptor.lists(instance) => UpdatedHsDirs::Zero,
         // Every HSDir that clients ask has accepted the descriptor.
         _ if descriptor.is_with_clients() => UpdatedHsDirs::All,
         _ if descriptor.is_accepted() => UpdatedHsDirs::Half,

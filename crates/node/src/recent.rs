@@ -13,7 +13,7 @@ use rustbalance_status::failures::{instance_failures, service_failures, service_
 use rustbalance_status::view::guard_links;
 use rustbalance_status::{BackendStatus, FullStatus, RecentStatus, ServiceStatus};
 use rustbalance_types::clock;
-use rustbalance_types::histogram::Percentiles;
+use rustbalance_types::histogram;
 use rustbalance_types::sync::Mutex;
 
 use crate::limits::{RECENT_RATE_SECONDS_MIN, RECENT_SAMPLE_SECONDS, RECENT_SAMPLES_MAX};
@@ -74,7 +74,7 @@ impl RecentCounts {
         let mut recent = summary(&increase);
         recent.seconds =
             samples.front().map_or(0, |(at, _)| now.saturating_duration_since(*at).as_secs());
-        let percentiles = |key: SampledCounter| Percentiles::of(increase.get(&key)?);
+        let percentiles = |key: SampledCounter| histogram::percentiles(increase.get(&key)?);
         for service in &mut status.services {
             for backend in &mut service.backends {
                 let name = backend_name(&service.name, backend);
@@ -218,14 +218,14 @@ fn summary(increase: &CounterSample) -> RecentStatus {
                 rendezvous.resize(rendezvous.len().max(counts.len()), 0);
                 rendezvous.iter_mut().zip(counts).for_each(|(sum, count)| *sum += *count);
             }
-            SampledCounter::Lag(_) => lags.push(Percentiles::of(counts)),
+            SampledCounter::Lag(_) => lags.push(histogram::percentiles(counts)),
             SampledCounter::Cpu(_)
             | SampledCounter::Link(_)
             | SampledCounter::Connect(_)
             | SampledCounter::FirstByte(_) => {}
         }
     }
-    recent.rendezvous = Percentiles::of(&rendezvous);
+    recent.rendezvous = histogram::percentiles(&rendezvous);
     recent.lag = lags.into_iter().flatten().max_by_key(|lag| lag.p99_ms.unwrap_or(u64::MAX));
     recent
 }

@@ -159,11 +159,9 @@ impl ServiceShared {
             // caller calls `reconfigure` once nothing can fail any more.
             Some(older) => Arc::clone(&older.proxy),
             None => {
-                // `Reach` leads to the backends that are not sockets: handlers and onion services.
                 let onions: Arc<dyn OpenOnion> = Arc::clone(&common.onion_clients) as _;
-                let handlers = common.handlers.for_service(&settings.name);
-                let reach = Reach { handlers, onions: Some(onions) };
-                let proxy = ServiceProxy::with_reach(config.ports.clone(), reach);
+                let reach = Reach::new(&settings.name, &common.handlers, onions);
+                let proxy = ServiceProxy::new(config.ports.clone(), reach);
                 proxy.set_circuit_limits(config.circuit_limits.clone());
                 proxy
             }

@@ -283,8 +283,8 @@ fn verification_status(publisher: &PublisherStatus) -> VerificationStatus {
     status.foreign_total = publisher.foreign_total;
     status.alarm = publisher.alarm.is_some();
     // These two fields are about partial checks, which ask only some of the HSDirs.
-    status.looks_total = publisher.looks_total;
-    status.looked_at = publisher.looked_at.clone();
+    status.looks_total = publisher.partial_checks_total;
+    status.looked_at = publisher.partial_check_at.clone();
     status
 }
 

@@ -358,7 +358,7 @@ impl Turbo {
 fn is_published(service: &ServiceShared, instance: usize) -> bool {
     let points_max = usize::from(service.service.settings.intro_points_max);
     let lists_or_is_full =
-        |descriptor: &LiveDescriptor| descriptor.names(instance) || descriptor.is_full(points_max);
+        |descriptor: &LiveDescriptor| descriptor.lists(instance) || descriptor.is_full(points_max);
     let publisher = service.publisher.borrow();
     let descriptors = &publisher.descriptors;
     publisher.by_another || !descriptors.is_empty() && descriptors.iter().all(lists_or_is_full)
@@ -373,7 +373,7 @@ fn is_out_of_descriptors(service: &ServiceShared, instance: usize, waited: Durat
     // `names`: the descriptor lists the instance. `is_with_clients`: all HSDirs that clients ask
     // have accepted the descriptor.
     let omits_instance = |descriptor: &LiveDescriptor| {
-        !descriptor.names(instance)
+        !descriptor.lists(instance)
             && (descriptor.is_with_clients()
                 || half_is_enough && descriptor.hsdirs_ok * 2 >= descriptor.hsdirs_total)
     };

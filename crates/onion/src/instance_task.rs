@@ -26,8 +26,8 @@ use crate::rendezvous::session::ServeStream;
 use crate::rendezvous::{self, RendezvousContext};
 use crate::service::Service;
 
-/// One instance of a service.
-pub struct Instance {
+/// Runs one instance of a service.
+pub struct InstanceTask {
     service: Arc<Service>,
     /// The instance's entry in the service's instance table, which other cores see too.
     local: Arc<LocalInstance>,
@@ -35,11 +35,15 @@ pub struct Instance {
     pool: CircuitPool,
 }
 
-impl Instance {
+impl InstanceTask {
     /// Creates the instance for the table entry `local` of `service`. `pool` must belong to the
     /// calling core.
-    pub fn new(service: Arc<Service>, local: Arc<LocalInstance>, pool: CircuitPool) -> Instance {
-        Instance { service, local, pool }
+    pub fn new(
+        service: Arc<Service>,
+        local: Arc<LocalInstance>,
+        pool: CircuitPool,
+    ) -> InstanceTask {
+        InstanceTask { service, local, pool }
     }
 
     /// Runs the instance for as long as the future is polled. `serve` handles the clients' streams.

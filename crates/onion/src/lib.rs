@@ -1,8 +1,9 @@
 //! The onion service protocol: introduction and rendezvous on the data cores, and the publishing of
 //! one merged descriptor on the control core.
 //!
-//! 1. On each data core an [`Instance`] keeps introduction points (`point_manager`), and reports
-//!    the established ones to the [`instance_table`]. [`external`] adds other programs' points.
+//! 1. On each data core an [`InstanceTask`] keeps introduction points (`point_manager`), and
+//!    reports the established ones to the [`instance_table`]. [`external`] adds other programs'
+//!    points.
 //! 2. On the control core, [`publish`] builds descriptors from the table and uploads them to the
 //!    HSDirs. It also gives the data cores the subcredentials that decrypt INTRODUCE2.
 //! 3. [`admission::accept`] verifies an INTRODUCE2, and makes a `RendezvousRequest` of it.
@@ -49,8 +50,6 @@ mod point_manager;
 pub mod probe;
 pub mod publish;
 mod puzzle;
-#[cfg(test)]
-mod released;
 pub mod rendezvous;
 mod rendezvous_request;
 mod scaling;
@@ -60,6 +59,8 @@ mod simulated_client;
 pub mod simulation;
 pub mod speed;
 pub mod status;
+#[cfg(test)]
+mod stored;
 
 pub use rustbalance_types::role::Role;
 
@@ -71,7 +72,7 @@ pub use self::instance_table::external_instance::{
     ExternalConfig, ExternalInstance, ExternalReport,
 };
 pub use self::instance_table::{InstanceEntry, IntroInstances, OwnPoints, Stage};
-pub use self::instance_task::Instance;
+pub use self::instance_task::InstanceTask;
 pub use self::intro_point::store::erase_unused_points;
 pub use self::open_circuits::CircuitUsage;
 pub use self::publish::publisher::{Publisher, PublisherOptions};

@@ -10,6 +10,6 @@ mod history;
 pub mod hsdir;
 pub mod notice;
 pub(crate) mod publisher;
-#[cfg(test)]
-mod released;
 pub mod revision;
+#[cfg(test)]
+mod stored;

@@ -61,13 +61,13 @@ pub struct LiveDescriptor {
 impl LiveDescriptor {
     /// Returns the numbers of the instances whose points the descriptor lists. An instance is
     /// repeated for each variant that lists it.
-    pub fn named(&self) -> impl Iterator<Item = usize> {
+    pub fn instances(&self) -> impl Iterator<Item = usize> {
         self.variants.iter().flat_map(|variant| &variant.points).map(|share| share.instance)
     }
 
     /// Whether any variant lists a point of this instance.
-    pub fn names(&self, instance: usize) -> bool {
-        self.named().any(|listed| listed == instance)
+    pub fn lists(&self, instance: usize) -> bool {
+        self.instances().any(|listed| listed == instance)
     }
 
     /// Whether every variant has the maximum number of introduction points.
@@ -141,9 +141,9 @@ pub struct PublisherStatus {
     /// Foreign descriptors found so far: signed with our key, and not published by us.
     pub foreign_total: u64,
     /// The number of partial checks so far. A partial check asks only some HSDirs.
-    pub looks_total: u64,
+    pub partial_checks_total: u64,
     /// When the last partial check ended (RFC 3339, UTC).
-    pub looked_at: Option<String>,
+    pub partial_check_at: Option<String>,
     /// The upload attempts so far, by outcome.
     pub uploads: UploadCounts,
     /// The earliest time at which a published descriptor is due for replacement, even if nothing

@@ -12,9 +12,9 @@ pub type CloseCircuit = dyn Fn(u32) -> oneshot::Receiver<bool> + Send + Sync;
 
 /// The function that closes a client's circuit, and the circuit's number; `None` if the circuit
 /// cannot be closed.
-pub(crate) struct Circuit(pub(crate) Option<(Arc<CloseCircuit>, u32)>);
+pub(crate) struct ListenerCircuit(pub(crate) Option<(Arc<CloseCircuit>, u32)>);
 
-impl Circuit {
+impl ListenerCircuit {
     /// Asks the owning process to close the circuit, and does not wait for the answer.
     pub(crate) fn close(&self) {
         if let Some((close, serial)) = &self.0 {

@@ -49,7 +49,7 @@ pub enum BackendAddress {
 
 impl BackendAddress {
     /// Returns the address as text for log lines above debug level: an onion address is redacted.
-    pub fn in_log(&self) -> String {
+    pub(crate) fn in_log(&self) -> String {
         match self {
             BackendAddress::Onion { port, .. } => format!("{REDACTED}:{port}"),
             other => other.to_string(),
@@ -214,30 +214,28 @@ impl PortTarget {
         PortTarget::Backends(addresses.into_iter().map(BackendConfig::from).collect())
     }
 
-    /// Whether `predicate` is true for the address of any of the backends.
-    pub fn any(&self, predicate: impl Fn(&BackendAddress) -> bool) -> bool {
-        match self {
-            PortTarget::Backends(backends) => {
-                backends.iter().any(|backend| predicate(&backend.address))
-            }
-            PortTarget::Hello => false,
-        }
+    /// Returns the address of each backend.
+    pub fn addresses(&self) -> impl Iterator<Item = &BackendAddress> {
+        let backends = match self {
+            PortTarget::Backends(backends) => backends.as_slice(),
+            PortTarget::Hello => &[],
+        };
+        backends.iter().map(|backend| &backend.address)
     }
+}
 
-    /// Whether any of the backends is another onion service, which is reached through Tor.
-    pub fn is_far(&self) -> bool {
-        self.any(|address| matches!(address, BackendAddress::Onion { .. }))
-    }
+/// Whether any backend of `target` is another onion service, which is reached through Tor.
+pub fn has_onion_backend(target: &PortTarget) -> bool {
+    target.addresses().any(|address| matches!(address, BackendAddress::Onion { .. }))
+}
 
-    /// The default of [`PortConfig::connect_timeout`]: 5 s, or 60 s with an onion service as
-    /// backend.
-    pub fn connect_timeout(&self) -> Duration {
-        Duration::from_secs(if self.is_far() {
-            limits::ONION_CONNECT_SECONDS_DEFAULT
-        } else {
-            limits::BACKEND_CONNECT_SECONDS_DEFAULT
-        })
-    }
+/// The default of [`PortConfig::connect_timeout`]: 5 s, or 60 s with an onion service as backend.
+pub fn default_connect_timeout(target: &PortTarget) -> Duration {
+    Duration::from_secs(if has_onion_backend(target) {
+        limits::ONION_CONNECT_SECONDS_DEFAULT
+    } else {
+        limits::BACKEND_CONNECT_SECONDS_DEFAULT
+    })
 }
 
 /// A virtual port, or a range of them, with its backends: a `[[service.port]]` of the configuration
@@ -287,7 +285,7 @@ impl PortConfig {
         PortConfig {
             virtual_first: virtual_port,
             virtual_last: virtual_port,
-            connect_timeout: target.connect_timeout(),
+            connect_timeout: default_connect_timeout(&target),
             target,
             balance: Balance::default(),
             check: None,
@@ -357,5 +355,16 @@ impl CircuitLimits {
     /// Whether none of the limits is set.
     pub fn is_none(&self) -> bool {
         self.streams_max.is_none() && self.streams.is_none() && self.bytes.is_none()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::BackendAddress;
+
+    #[test]
+    fn the_log_does_not_name_an_onion_backend() {
+        let onion = BackendAddress::Onion { host: "a.onion".to_owned(), port: 81 };
+        assert_eq!(onion.in_log(), "[redacted]:81");
     }
 }

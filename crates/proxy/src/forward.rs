@@ -23,7 +23,7 @@ use std::task::{Context, Poll, ready};
 use rustbalance_runtime::kernel_socket::KernelSocket;
 
 use crate::buffers::Buffer;
-use crate::circuit::Circuit;
+use crate::circuit::ListenerCircuit;
 use crate::delivery::{end_on_close, wait_for_delivery};
 use crate::ending::{Side, StreamBacklog, StreamEnding, StreamOutcome};
 use crate::gate::GateRefusal;
@@ -196,7 +196,7 @@ struct Forward {
 /// first. Closing `client` must reset it by default.
 pub(crate) async fn forward(
     client: KernelSocket,
-    circuit: &Circuit,
+    circuit: &ListenerCircuit,
     backend: KernelSocket,
     preface: Option<Buffer>,
     meter: Meter,

@@ -192,8 +192,7 @@ impl Handlers {
 
     /// Returns a copy with the same inboxes, whose streams report `service` as their service's
     /// name.
-    #[must_use]
-    pub fn for_service(&self, service: &str) -> Handlers {
+    pub(crate) fn for_service(&self, service: &str) -> Handlers {
         Handlers { inboxes: self.inboxes.clone(), service: Arc::new(RwLock::new(service.into())) }
     }
 

@@ -24,6 +24,7 @@ use self::answer::{AnswerError, ResponseReader};
 use self::connection::CheckConnection;
 use crate::backend::{Backend, is_exhaustion};
 use crate::check_record::{CheckOutcome, CheckRecord, CheckVerdict};
+use crate::config::has_onion_backend;
 use crate::config::{BackendAddress, CheckConfig, CheckRequest};
 use crate::endpoint::{CheckRule, Endpoint};
 use crate::limits::{
@@ -248,7 +249,7 @@ impl WatchedEndpoint<'_> {
     fn pause(&self) -> Duration {
         let is_outage = self.port.check_rule == CheckRule::Lenient
             && self.endpoint.verdict().is_down()
-            && !self.port.config.target.is_far()
+            && !has_onion_backend(&self.port.config.target)
             && self.port.best_preference(self.entry.config.lane).is_none();
         let interval = self.check.interval / if is_outage { CHECK_OUTAGE_SPEED_UP } else { 1 };
         interval.mul_f64(rand::rng().random_range(0.9..=1.1))

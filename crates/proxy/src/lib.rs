@@ -124,13 +124,8 @@ pub struct ServiceProxy {
 }
 
 impl ServiceProxy {
-    /// A proxy for these ports, all of whose backends are sockets.
-    pub fn new(ports: Vec<PortConfig>) -> Arc<ServiceProxy> {
-        ServiceProxy::with_reach(ports, Reach::default())
-    }
-
-    /// A proxy for these ports, whose backends may also be handlers and onion services.
-    pub fn with_reach(ports: Vec<PortConfig>, reach: Reach) -> Arc<ServiceProxy> {
+    /// A proxy for these ports. `reach` leads to the backends that are not sockets.
+    pub fn new(ports: Vec<PortConfig>, reach: Reach) -> Arc<ServiceProxy> {
         let proxy = ServiceProxy {
             ports: RwLock::default(),
             reach,
@@ -144,31 +139,36 @@ impl ServiceProxy {
         Arc::new(proxy)
     }
 
+    /// A proxy for these ports, all of whose backends are sockets.
+    #[cfg(test)]
+    fn for_tests(ports: Vec<PortConfig>) -> Arc<ServiceProxy> {
+        ServiceProxy::new(ports, Reach::default())
+    }
+
     /// Replace the served ports. Open streams keep their backends. A backend that is still
     /// configured keeps its counters.
     pub fn set_ports(&self, ports: Vec<PortConfig>) {
         let mut current = self.ports.write();
-        let port = |port: PortConfig| {
-            let overlaps = |old: &&Port| old.overlaps(&port);
-            let old_ports: Vec<&Port> = current.iter().filter(overlaps).collect();
-            let queue = old_ports.first().map_or_else(Arc::default, |old| Arc::clone(&old.queue));
-            let backend = |address: &BackendAddress| {
-                let mut old_backends = old_ports.iter().flat_map(|old| &old.backends);
-                match old_backends.find(|old| old.backend.address == *address) {
-                    Some(old) => Arc::clone(&old.backend),
-                    None => Arc::new(Backend::new(
-                        address.clone(),
-                        &self.reach,
-                        self.isolation,
-                        &self.answers,
-                    )),
-                }
-            };
-            Port::new(port, queue, backend)
-        };
-        let ports: Arc<[Port]> = ports.into_iter().map(port).collect();
-        *current = ports;
+        *current = ports.into_iter().map(|port| self.build_port(port, &current)).collect();
         self.backends_changed.send_replace(());
+    }
+
+    /// Makes a port that takes over the queue and the backends of the `current` ports it overlaps.
+    fn build_port(&self, config: PortConfig, current: &[Port]) -> Port {
+        let old_ports: Vec<&Port> = current.iter().filter(|old| old.overlaps(&config)).collect();
+        let queue = old_ports.first().map_or_else(Arc::default, |old| Arc::clone(&old.queue));
+        Port::new(config, queue, |address: &BackendAddress| {
+            let mut old_backends = old_ports.iter().flat_map(|old| &old.backends);
+            match old_backends.find(|old| old.backend.address == *address) {
+                Some(old) => Arc::clone(&old.backend),
+                None => Arc::new(Backend::new(
+                    address.clone(),
+                    &self.reach,
+                    self.isolation,
+                    &self.answers,
+                )),
+            }
+        })
     }
 
     /// Set the service name that handlers see, from the next stream on.

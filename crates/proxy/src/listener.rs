@@ -47,8 +47,8 @@ use self::client::{ListenerClient, ListenerStream, join};
 use self::handoff::{AcceptedConnection, Handoff, StreamGuard};
 pub use self::place::Occupied;
 use self::place::{bind_tcp, check_creatable, check_tcp_free, check_unix_path, listen_unix};
-use crate::circuit::Circuit;
 pub use crate::circuit::CloseCircuit;
+use crate::circuit::ListenerCircuit;
 use crate::config::{BackendAddress, ListenConfig};
 use crate::delivery::reset_on_close;
 use crate::passed::PassedSockets;
@@ -371,7 +371,7 @@ impl ClientListener {
         let circuit = CircuitId { instance: self.instance, serial };
         let virtual_port = self.config.virtual_port.or(header.port).unwrap_or(0);
         let close = header.circuit.and(self.close.clone()).map(|close| (close, serial));
-        let client = ListenerClient { socket, guard, circuit: Circuit(close) };
+        let client = ListenerClient { socket, guard, circuit: ListenerCircuit(close) };
         // A port's queue is fair between circuits. All clients of this listener whose circuit is
         // unknown count as one circuit there.
         let party =

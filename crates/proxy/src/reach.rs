@@ -19,11 +19,20 @@ use crate::limits;
 #[derive(Clone, Debug, Default)]
 pub struct Reach {
     /// Backends inside this process.
-    pub handlers: Handlers,
+    pub(crate) handlers: Handlers,
     /// Opens streams to other onion services; with `None`, such backends cannot be reached.
-    pub onions: Option<Arc<dyn OpenOnion>>,
+    pub(crate) onions: Option<Arc<dyn OpenOnion>>,
 }
 
+impl Reach {
+    /// Leads to `handlers`, whose streams report `service` as their service's name, and to
+    /// `onions`.
+    pub fn new(service: &str, handlers: &Handlers, onions: Arc<dyn OpenOnion>) -> Reach {
+        Reach { handlers: handlers.for_service(service), onions: Some(onions) }
+    }
+}
+
+#[cfg(test)]
 impl From<Handlers> for Reach {
     fn from(handlers: Handlers) -> Reach {
         Reach { handlers, onions: None }

@@ -122,7 +122,7 @@ mod tests {
                 "over": "Close", "allow_unknown_ports": true,
             },
         });
-        let proxy = ServiceProxy::new(Vec::new());
+        let proxy = ServiceProxy::for_tests(Vec::new());
         proxy.adopt_settings(serde_json::from_value(sent.clone()).expect("the form is known"));
         assert_eq!(json!(proxy.settings()), sent);
         let port = proxy.ports()[0].config.clone();

@@ -12,6 +12,7 @@ use crate::text::escape_control;
 
 /// One mistake in a configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Problem {
     /// The line in the file, counted from 1. `None` if the problem has no line, as for a missing
     /// table or a command-line option.
@@ -25,22 +26,22 @@ pub struct Problem {
 }
 
 impl Problem {
-    /// Creates a problem in the given line of the file.
+    /// Creates a problem in the given line of the file, if that is known.
     pub fn at(
-        line: usize,
+        line: impl Into<Option<usize>>,
         key: &str,
         reason: impl Into<String>,
         fix: impl Into<String>,
     ) -> Problem {
         let reason = reason.into();
         let fix = fix.into();
-        Problem { line: Some(line), key: key.to_owned(), reason, fix }
+        Problem { line: line.into(), key: key.to_owned(), reason, fix }
     }
 
     /// Creates a problem without a line number: a key is missing, or its value does not come from
     /// the file.
     pub fn nowhere(key: &str, reason: impl Into<String>, fix: impl Into<String>) -> Problem {
-        Problem { line: None, key: key.to_owned(), reason: reason.into(), fix: fix.into() }
+        Problem::at(None, key, reason, fix)
     }
 }
 
@@ -49,6 +50,7 @@ impl Problem {
 /// `Display` prints `file:line: key: reason; fix` for each of the first 50 problems, ready to show
 /// to an operator. [`ConfigError::problems`] returns all of them.
 #[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum ConfigError {
     /// The file cannot be read.
     #[error("{path}: cannot read the configuration: {source}; give the path of a readable file")]
@@ -85,12 +87,12 @@ impl ConfigError {
             ConfigError::Read { .. } | ConfigError::TooLarge { .. } => &[],
         }
     }
+}
 
-    /// Creates [`ConfigError::Wrong`]. Sorts the problems by line, and puts those without one last.
-    pub fn wrong(file: &Path, mut problems: Vec<Problem>) -> ConfigError {
-        problems.sort_by_key(|problem| problem.line.unwrap_or(usize::MAX));
-        ConfigError::Wrong { file: file.to_owned(), problems }
-    }
+/// Creates [`ConfigError::Wrong`]. Sorts the problems by line, and puts those without one last.
+pub fn wrong_config(file: &Path, mut problems: Vec<Problem>) -> ConfigError {
+    problems.sort_by_key(|problem| problem.line.unwrap_or(usize::MAX));
+    ConfigError::Wrong { file: file.to_owned(), problems }
 }
 
 /// Displays each problem in a line of its own, as `file:line: key: reason; fix`.

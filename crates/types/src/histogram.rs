@@ -77,23 +77,23 @@ impl Durations {
     }
 }
 
-impl Percentiles {
-    /// Returns the percentiles of a histogram with these [`Durations::counts`], or `None` if it is
-    /// empty.
-    pub fn of(counts: &[u64]) -> Option<Percentiles> {
-        let total: u64 = counts.iter().sum();
-        let bound_ms = |percent: u64| {
-            let rank = total.saturating_mul(percent).div_ceil(100);
-            let mut seen = 0_u64;
-            let bucket = counts.iter().position(|count| {
-                seen += count;
-                seen >= rank
-            });
-            BOUNDS_MS.get(bucket?).copied()
-        };
-        (total > 0).then(|| Percentiles { median_ms: bound_ms(50), p99_ms: bound_ms(99) })
-    }
+/// Returns the percentiles of a histogram with these [`Durations::counts`], or `None` if it is
+/// empty.
+pub fn percentiles(counts: &[u64]) -> Option<Percentiles> {
+    let total: u64 = counts.iter().sum();
+    let bound_ms = |percent: u64| {
+        let rank = total.saturating_mul(percent).div_ceil(100);
+        let mut seen = 0_u64;
+        let bucket = counts.iter().position(|count| {
+            seen += count;
+            seen >= rank
+        });
+        BOUNDS_MS.get(bucket?).copied()
+    };
+    (total > 0).then(|| Percentiles { median_ms: bound_ms(50), p99_ms: bound_ms(99) })
+}
 
+impl Percentiles {
     /// Formats one of the two values: `<20 ms`, `<2 s` or `>30 s`.
     fn bound_text(bound_ms: Option<u64>) -> String {
         match bound_ms {
@@ -116,7 +116,7 @@ impl fmt::Display for Percentiles {
 mod tests {
     use std::time::Duration;
 
-    use super::{BOUNDS_MS, Histogram, Percentiles};
+    use super::{BOUNDS_MS, Histogram, percentiles};
 
     #[test]
     fn percentiles_are_the_bounds_of_their_buckets() {
@@ -125,7 +125,7 @@ mod tests {
             for (ms, count) in durations {
                 (0..*count).for_each(|_| histogram.note(Duration::from_millis(*ms)));
             }
-            Percentiles::of(&histogram.read().counts).map(|found| found.to_string())
+            percentiles(&histogram.read().counts).map(|found| found.to_string())
         };
         assert_eq!(text(&[]), None);
         assert_eq!(text(&[(3, 1)]).as_deref(), Some("<5 ms, 99% <5 ms"));

@@ -90,7 +90,7 @@ fn global_section(setup: &ClassicSetup<'_>) -> String {
     let mut ports = setup.services.iter().flat_map(|service| &service.ports);
     let is_socket_file = |address: &BackendAddress| matches!(address, BackendAddress::Unix(_));
     // Inside a chroot, HAProxy could not reach a backend's socket file.
-    if !ports.any(|port| port.target.any(is_socket_file)) {
+    if !ports.any(|port| port.target.addresses().any(is_socket_file)) {
         text.push_str("  chroot /var/lib/haproxy\n");
     }
     text.push('\n');

@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 
 use rustbalance_config::address::{onion_alone, parse_backend_argument};
 use rustbalance_config::load::read_file;
-use rustbalance_config::problem::{ConfigError, Problem};
+use rustbalance_config::problem::{ConfigError, Problem, wrong_config};
 use rustbalance_config::shown::{quoted, quoted_path};
 use rustbalance_onion::config::RemoteConfig;
 use rustbalance_onion::limits::INTRO_POINTS_PER_INSTANCE_DEFAULT;
@@ -97,7 +97,7 @@ impl FirstRustBalance {
             let line = before.map(|before| before.matches('\n').count() + 1);
             let reason = format!("this is not TOML ({})", error.message().replace('\n', ", "));
             let fix = "correct the line; see https://toml.io".to_owned();
-            ConfigError::wrong(file, vec![Problem { line, key: String::new(), reason, fix }])
+            wrong_config(file, vec![Problem::at(line, "", reason, fix)])
         })?;
         let mut reader = TomlReader { tables, problems: Vec::new() };
         let mut warnings = Vec::new();
@@ -133,7 +133,7 @@ impl FirstRustBalance {
                 remotes,
                 warnings,
             }),
-            _ => Err(ConfigError::wrong(file, reader.problems)),
+            _ => Err(wrong_config(file, reader.problems)),
         }
     }
 

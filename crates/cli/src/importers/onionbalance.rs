@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 use rustbalance_config::FullConfig;
 use rustbalance_config::address::onion_alone;
 use rustbalance_config::load::{self, read_file};
-use rustbalance_config::problem::{ConfigError, Problem};
+use rustbalance_config::problem::{ConfigError, Problem, wrong_config};
 use rustbalance_onion::config::RemoteConfig;
 use rustbalance_proxy::config::BackendAddress;
 
@@ -103,8 +103,7 @@ impl OnionBalance {
     /// # Errors
     /// The error lists all problems of the text.
     pub(crate) fn from_text(text: &str, file: &Path) -> Result<OnionBalance, ConfigError> {
-        let document =
-            yaml::read(text).map_err(|problem| ConfigError::wrong(file, vec![problem]))?;
+        let document = yaml::read(text).map_err(|problem| wrong_config(file, vec![problem]))?;
         let mut reader = YamlReader { file, problems: Vec::new(), warnings: Vec::new() };
         let mut services = Vec::new();
         let mut status_socket = None;
@@ -118,7 +117,7 @@ impl OnionBalance {
         if problems.is_empty() {
             Ok(OnionBalance { file: file.to_owned(), services, status_socket, warnings })
         } else {
-            Err(ConfigError::wrong(file, problems))
+            Err(wrong_config(file, problems))
         }
     }
 

@@ -29,41 +29,41 @@ impl From<StateGrade> for Tone {
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Cell {
+pub(super) struct TableCell {
     pub(super) text: String,
     /// The number by which the cell sorts; `None` if it sorts by its text. An unknown number is -1.
     sort_value: Option<f64>,
     pub(super) tone: Tone,
 }
 
-impl Cell {
+impl TableCell {
     /// Returns a text cell. Control characters, which could move the cursor, are replaced by `?`.
-    pub(super) fn text(text: &str, tone: Tone) -> Cell {
-        Cell { text: text.replace(char::is_control, "?"), sort_value: None, tone }
+    pub(super) fn text(text: &str, tone: Tone) -> TableCell {
+        TableCell { text: text.replace(char::is_control, "?"), sort_value: None, tone }
     }
 
     /// Returns a text cell that sorts by `sort_value`, the largest first.
-    pub(super) fn text_sorted_by(text: &str, sort_value: f64) -> Cell {
-        Cell { sort_value: Some(sort_value), ..Cell::text(text, Tone::Plain) }
+    pub(super) fn text_sorted_by(text: &str, sort_value: f64) -> TableCell {
+        TableCell { sort_value: Some(sort_value), ..TableCell::text(text, Tone::Plain) }
     }
 
     /// Returns a cell that shows `value` as `format_value` formats it, or `-` if it is unknown.
-    pub(super) fn number(value: Option<f64>, format_value: fn(f64) -> String) -> Cell {
+    pub(super) fn number(value: Option<f64>, format_value: fn(f64) -> String) -> TableCell {
         let text = value.map_or_else(|| "-".to_owned(), format_value);
-        Cell { text, sort_value: Some(value.unwrap_or(-1.0)), tone: Tone::Plain }
+        TableCell { text, sort_value: Some(value.unwrap_or(-1.0)), tone: Tone::Plain }
     }
 
-    pub(super) fn count(value: Option<u64>) -> Cell {
-        Cell::number(value.map(|value| value as f64), |value| format!("{value:.0}"))
+    pub(super) fn count(value: Option<u64>) -> TableCell {
+        TableCell::number(value.map(|value| value as f64), |value| format!("{value:.0}"))
     }
 
     /// Returns the cell with `tone` if `condition` holds, and unchanged otherwise.
-    pub(super) fn with_tone_if(self, tone: Tone, condition: bool) -> Cell {
-        if condition { Cell { tone, ..self } } else { self }
+    pub(super) fn with_tone_if(self, tone: Tone, condition: bool) -> TableCell {
+        if condition { TableCell { tone, ..self } } else { self }
     }
 
     /// Orders numbers from the largest to the smallest, and texts in ascending order.
-    fn compare(&self, other: &Cell) -> Ordering {
+    fn compare(&self, other: &TableCell) -> Ordering {
         match (self.sort_value, other.sort_value) {
             (Some(left), Some(right)) => right.total_cmp(&left),
             _ => self.text.cmp(&other.text),
@@ -114,7 +114,7 @@ pub(super) struct Row {
     /// Identifies the row across polls.
     pub(super) key: String,
     /// One cell for each column.
-    pub(super) cells: Vec<Cell>,
+    pub(super) cells: Vec<TableCell>,
     /// In a backend's row, a request that addresses that backend. Its command is a placeholder,
     /// which is replaced by the one that the user chooses.
     pub(super) backend: Option<BackendRequest>,
@@ -153,13 +153,13 @@ pub(super) fn filter_and_sort(mut rows: Vec<Row>, filter: &str, sort: Sort) -> V
 
 #[cfg(test)]
 mod tests {
-    use super::{Cell, Row, Sort, Tone, filter_and_sort};
+    use super::{Row, Sort, TableCell, Tone, filter_and_sort};
 
     #[test]
     fn rows_sort_by_size_or_by_letter_and_a_filter_checks_every_cell() {
         let row = |name: &str, count: Option<u64>| Row {
             key: name.to_owned(),
-            cells: vec![Cell::text(name, Tone::Plain), Cell::count(count)],
+            cells: vec![TableCell::text(name, Tone::Plain), TableCell::count(count)],
             backend: None,
         };
         let rows = vec![row("b", Some(9)), row("a", None), row("C", Some(10)), row("d", Some(9))];
@@ -177,6 +177,6 @@ mod tests {
 
     #[test]
     fn text_from_elsewhere_cannot_move_the_cursor() {
-        assert_eq!(Cell::text("a\u{1b}[2J\nb", Tone::Plain).text, "a?[2J?b");
+        assert_eq!(TableCell::text("a\u{1b}[2J\nb", Tone::Plain).text, "a?[2J?b");
     }
 }

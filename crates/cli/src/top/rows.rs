@@ -9,7 +9,7 @@ use rustbalance_status::view::{ShownBackendState, engine_word, format_seconds, i
 use rustbalance_status::{BackendStatus, InstanceStatus, LinkStatus, ServiceStatus};
 use rustbalance_types::clock;
 
-use super::cells::{Cell, Column, Row, Tone, long_text_column, number_column, text_column};
+use super::cells::{Column, Row, TableCell, Tone, long_text_column, number_column, text_column};
 use super::sample::StatusSamples;
 use crate::output::{bytes, or_dash, variant_name};
 use crate::status::last_error;
@@ -145,8 +145,8 @@ impl TopTable {
 }
 
 /// Returns a cell for a rate in bytes per second.
-fn byte_rate_cell(value: Option<f64>) -> Cell {
-    Cell::number(value, format_bytes)
+fn byte_rate_cell(value: Option<f64>) -> TableCell {
+    TableCell::number(value, format_bytes)
 }
 
 pub(super) fn format_bytes(value: f64) -> String {
@@ -178,43 +178,43 @@ fn instance_row(
     let cells = vec![
         // Sort by id, not by text, so that 10 follows 9. The id is negated because the largest
         // value sorts first.
-        Cell::text_sorted_by(&name, -f64::from(instance.id)),
-        Cell::text(&service.name, Tone::Plain),
-        Cell::text(engine, Tone::Plain),
-        Cell::count(instance.core.map(u64::from)),
-        Cell::text(state.word, state.grade.into()),
-        Cell::count(Some(instance.intro_points)),
-        Cell::count(instance.rendezvous_open),
-        Cell::count(instance.streams_open),
-        Cell::number(rate(|instance| instance.introductions_total), format_rate),
+        TableCell::text_sorted_by(&name, -f64::from(instance.id)),
+        TableCell::text(&service.name, Tone::Plain),
+        TableCell::text(engine, Tone::Plain),
+        TableCell::count(instance.core.map(u64::from)),
+        TableCell::text(state.word, state.grade.into()),
+        TableCell::count(Some(instance.intro_points)),
+        TableCell::count(instance.rendezvous_open),
+        TableCell::count(instance.streams_open),
+        TableCell::number(rate(|instance| instance.introductions_total), format_rate),
         byte_rate_cell(rate(|instance| instance.bytes_in_total)),
         byte_rate_cell(rate(|instance| instance.bytes_out_total)),
-        Cell::count(instance.rendezvous_failed_total),
-        Cell::text(instance.reason.as_deref().unwrap_or_default(), Tone::Busy),
+        TableCell::count(instance.rendezvous_failed_total),
+        TableCell::text(instance.reason.as_deref().unwrap_or_default(), Tone::Busy),
     ];
     Row { key: format!("{}/{}", service.name, instance.id), cells, backend: None }
 }
 
 fn backend_row(service: &ServiceStatus, backend: &BackendStatus, now: SystemTime) -> Row {
     let state = ShownBackendState::of(backend);
-    let total = |bytes: u64| Cell::number(Some(bytes as f64), format_bytes);
+    let total = |bytes: u64| TableCell::number(Some(bytes as f64), format_bytes);
     let check = backend.check.as_deref().unwrap_or("-");
     let cells = vec![
-        Cell::text(&backend.address, Tone::Plain),
-        Cell::text(&service.name, Tone::Plain),
-        Cell::count(Some(backend.virtual_port.into())),
-        Cell::text(state.label().word, state.label().grade.into()),
-        Cell::count(Some(backend.open)),
-        Cell::count(Some(backend.queued.into())).with_tone_if(Tone::Busy, backend.queued > 0),
-        Cell::count(Some(backend.failed_total)),
-        Cell::text(check, Tone::Plain)
+        TableCell::text(&backend.address, Tone::Plain),
+        TableCell::text(&service.name, Tone::Plain),
+        TableCell::count(Some(backend.virtual_port.into())),
+        TableCell::text(state.label().word, state.label().grade.into()),
+        TableCell::count(Some(backend.open)),
+        TableCell::count(Some(backend.queued.into())).with_tone_if(Tone::Busy, backend.queued > 0),
+        TableCell::count(Some(backend.failed_total)),
+        TableCell::text(check, Tone::Plain)
             .with_tone_if(Tone::Bad, backend.check.is_some() && check != "ok"),
-        Cell::text(&or_dash(state.age(backend, now)), Tone::Plain),
-        Cell::text(&or_dash(backend.recent_connect), Tone::Plain),
-        Cell::text(&or_dash(backend.recent_first_byte), Tone::Plain),
+        TableCell::text(&or_dash(state.age(backend, now)), Tone::Plain),
+        TableCell::text(&or_dash(backend.recent_connect), Tone::Plain),
+        TableCell::text(&or_dash(backend.recent_first_byte), Tone::Plain),
         total(backend.bytes_in_total),
         total(backend.bytes_out_total),
-        Cell::text(&last_error(backend, now), Tone::Plain),
+        TableCell::text(&last_error(backend, now), Tone::Plain),
     ];
     let request = BackendRequest {
         address: backend.address.clone(),
@@ -228,12 +228,12 @@ fn backend_row(service: &ServiceStatus, backend: &BackendStatus, now: SystemTime
 
 fn circuit_row(listed: &BusyCircuit) -> Row {
     let cells = vec![
-        Cell::text(&listed.circuit, Tone::Plain),
-        Cell::text(&listed.service, Tone::Plain),
-        Cell::count(Some(listed.streams)),
-        Cell::number(listed.bytes.map(|bytes| bytes as f64), format_bytes),
-        Cell::number(listed.age_s.map(|age| age as f64), |age| format_seconds(age as u64)),
-        Cell::text(&variant_name(listed.verdict), Tone::Plain),
+        TableCell::text(&listed.circuit, Tone::Plain),
+        TableCell::text(&listed.service, Tone::Plain),
+        TableCell::count(Some(listed.streams)),
+        TableCell::number(listed.bytes.map(|bytes| bytes as f64), format_bytes),
+        TableCell::number(listed.age_s.map(|age| age as f64), |age| format_seconds(age as u64)),
+        TableCell::text(&variant_name(listed.verdict), Tone::Plain),
     ];
     Row { key: listed.circuit.clone(), cells, backend: None }
 }
@@ -241,15 +241,19 @@ fn circuit_row(listed: &BusyCircuit) -> Row {
 fn link_row(samples: &StatusSamples, index: usize, link: &LinkStatus) -> Row {
     let refused = link.creates_refused_total;
     let cells = vec![
-        Cell::count(Some(link.guard)),
-        Cell::text(&or_dash(link.purpose.as_deref()), Tone::Plain),
-        Cell::count(Some(link.stack.into())),
-        Cell::text(&link.core.map_or("control".to_owned(), |core| core.to_string()), Tone::Plain),
-        Cell::count(link.circuits),
+        TableCell::count(Some(link.guard)),
+        TableCell::text(&or_dash(link.purpose.as_deref()), Tone::Plain),
+        TableCell::count(Some(link.stack.into())),
+        TableCell::text(
+            &link.core.map_or("control".to_owned(), |core| core.to_string()),
+            Tone::Plain,
+        ),
+        TableCell::count(link.circuits),
         byte_rate_cell(samples.link_rate(index, |link| Some(link.bytes_in_total))),
         byte_rate_cell(samples.link_rate(index, |link| Some(link.bytes_out_total)))
             .with_tone_if(Tone::Bad, link.full),
-        Cell::count(refused).with_tone_if(Tone::Bad, refused.is_some_and(|refused| refused > 0)),
+        TableCell::count(refused)
+            .with_tone_if(Tone::Bad, refused.is_some_and(|refused| refused > 0)),
     ];
     Row { key: format!("{}/{}/{index}", link.stack, link.guard), cells, backend: None }
 }

@@ -37,7 +37,6 @@ fn addresses_of_every_form_are_read() {
     let onion = BackendAddress::Onion { host: ONION.to_owned(), port: 81 };
     assert_eq!(parse(&format!("{}:81", ONION.to_uppercase())), Ok(onion.clone()));
     assert_eq!(onion.to_string(), format!("{ONION}:81"));
-    assert_eq!(onion.in_log(), "[redacted]:81");
     // These are shown with their kind, and mean the same when they are read again.
     for (text, shown) in [
         ("unix:@app", "unix:@app"),

@@ -7,7 +7,7 @@ use toml::{Table, Value};
 
 use super::{admin, arti};
 use crate::full::FullConfig;
-use crate::problem::{ConfigError, Problem};
+use crate::problem::{ConfigError, Problem, wrong_config};
 use crate::service::ServiceConfig;
 use crate::settings::DASHBOARD_SERVICE;
 
@@ -28,7 +28,7 @@ pub fn check_added(
 ) -> Result<ServiceConfig, ConfigError> {
     if let Some(key) = KEYS_REFUSED.iter().find(|key| table.contains_key(**key)) {
         let problem = Problem::nowhere(key, "only a configured service has this key", "remove it");
-        return Err(ConfigError::wrong(base, vec![problem]));
+        return Err(wrong_config(base, vec![problem]));
     }
     let file = Table::from_iter([
         ("state_dir".to_owned(), Value::from(&*config.state_dir.to_string_lossy())),
@@ -38,7 +38,7 @@ pub fn check_added(
     let mut service = checked.services.pop().expect("a checked table is a service");
     let problems = conflicts(config, &service);
     if !problems.is_empty() {
-        return Err(ConfigError::wrong(base, problems));
+        return Err(wrong_config(base, problems));
     }
     config.share_with(&mut service);
     service.intro_instances.get_or_insert(1);

@@ -218,5 +218,5 @@ fn has_backend(
     service: &ServiceConfig,
     predicate: impl Fn(&BackendAddress) -> bool + Copy,
 ) -> bool {
-    service.ports.iter().any(|port| port.target.any(predicate))
+    service.ports.iter().any(|port| port.target.addresses().any(predicate))
 }

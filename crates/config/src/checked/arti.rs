@@ -2,6 +2,7 @@
 //! conflict with the rest of the configuration. Whether each key is valid is checked elsewhere, by
 //! `tor::ArtiSettings`.
 
+use rustbalance_proxy::config::has_onion_backend;
 use rustbalance_tor::config::without_effect;
 
 use super::checker::Checker;
@@ -66,7 +67,7 @@ pub(super) fn onion_backend_problem(
     let is_allowed = arti.get("address_filter")?.get("allow_onion_addrs")?.as_bool()?;
     let mut ports = services.iter().flat_map(|service| &service.ports);
     // `is_far` is true of a port that has an onion service among its backends.
-    if is_allowed || !ports.any(|port| port.target.is_far()) {
+    if is_allowed || !ports.any(|port| has_onion_backend(&port.target)) {
         return None;
     }
     let key = "arti.address_filter.allow_onion_addrs";

@@ -11,7 +11,7 @@ use super::{admin, ctor};
 use crate::full::FullConfig;
 use crate::limits::{ADDED_SERVICES_DEFAULT, DRAIN_SECONDS_DEFAULT, INSTANCES_MAX};
 use crate::memory::MemoryMax;
-use crate::problem::{ConfigError, Problem};
+use crate::problem::{ConfigError, Problem, wrong_config};
 use crate::service::ServiceConfig;
 use crate::settings::{
     AdminConfig, ClusterConfig, ControlConfig, CtorConfig, DASHBOARD_SERVICE, InstanceCount,
@@ -106,6 +106,6 @@ pub fn with_overrides(
     if problems.is_empty() {
         Ok(config)
     } else {
-        Err(ConfigError::wrong(Path::new("command line"), problems))
+        Err(wrong_config(Path::new("command line"), problems))
     }
 }

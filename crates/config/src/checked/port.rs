@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use rustbalance_proxy::config::{
     BackendAddress, BackendConfig, Balance, CheckConfig, CheckRequest, PortConfig, PortTarget,
-    Verdict,
+    Verdict, default_connect_timeout, has_onion_backend,
 };
 
 use super::checker::Checker;
@@ -116,14 +116,14 @@ pub(super) fn check_allowed_hosts(
 
 /// Warns of backends that are allowed but cost privacy or speed: host names and onion services.
 fn warn_of_names_and_onions(target: &PortTarget, place: &At<()>, checker: &mut Checker<'_>) {
-    if target.any(|address| matches!(address, BackendAddress::Name { .. })) {
+    if target.addresses().any(|address| matches!(address, BackendAddress::Name { .. })) {
         checker.warnings.push(format!(
             "{}.allow_hostnames: these names are looked up by this machine's resolver, past Tor: \
              an observer of its queries learns what the service talks to",
             place.key
         ));
     }
-    let has_onion_backend = target.is_far();
+    let has_onion_backend = has_onion_backend(target);
     if has_onion_backend {
         // The warning omits the onion address, because warnings are logged.
         checker.warnings.push(format!(
@@ -211,14 +211,14 @@ pub(super) fn check_port(
     checker: &mut Checker<'_>,
 ) -> PortConfig {
     let timeout_range = 1..=BACKEND_CONNECT_SECONDS_MAX;
-    let has_onion_backend = target.is_far();
+    let has_onion_backend = has_onion_backend(&target);
     PortConfig {
         virtual_first,
         virtual_last,
         connect_timeout: Duration::from_secs(checker.number(
             raw.connect_timeout_s.as_ref(),
             timeout_range.clone(),
-            target.connect_timeout().as_secs(),
+            default_connect_timeout(&target).as_secs(),
         )),
         balance: check_choice(&raw.balance().at, &Balance::NAMES, checker).unwrap_or_default(),
         check: raw.check.as_ref().map(|raw| check_health(raw, has_onion_backend, checker)),

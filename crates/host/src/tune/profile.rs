@@ -8,7 +8,7 @@
 use std::path::{Path, PathBuf};
 
 use rustbalance_types::bounded_file;
-use rustbalance_types::config_error::{ConfigError, Problem};
+use rustbalance_types::config_error::{ConfigError, Problem, wrong_config};
 use serde::{Deserialize, Serialize};
 use toml::Spanned;
 
@@ -169,7 +169,7 @@ impl Profile {
         if paths.is_empty() || paths.len() > limits::PROFILE_FILES_MAX {
             let reason = format!("this directory has {} files *.toml", paths.len());
             let fix = format!("give one that has 1 to {}", limits::PROFILE_FILES_MAX);
-            return Err(ConfigError::wrong(directory, vec![Problem::nowhere("", reason, fix)]));
+            return Err(wrong_config(directory, vec![Problem::nowhere("", reason, fix)]));
         }
         let mut files = Vec::new();
         for path in paths {
@@ -199,7 +199,7 @@ impl Profile {
                 let reason = error.message().trim().replace('\n', ", ");
                 let line = error.span().map(|span| line_at(span.start));
                 let fix = "tuning/README.md has every key".to_owned();
-                let problems = vec![Problem { line, key: String::new(), reason, fix }];
+                let problems = vec![Problem::at(line, "", reason, fix)];
                 ConfigError::Wrong { file: file.clone(), problems }
             })?;
             let mut problems = Vec::new();

@@ -146,7 +146,7 @@ fn has_uploaded(service: &ServiceShared, state: &State) -> bool {
     let is_done = |descriptor: &LiveDescriptor| {
         descriptor.is_accepted()
             && descriptor
-                .named()
+                .instances()
                 .all(|instance| service.service.table.is_machine_selected(instance))
     };
     let mut latest =

@@ -79,7 +79,7 @@ fn listed_in(service: &Service, descriptor: &LiveDescriptor) -> usize {
             None => 1,
         }
     };
-    let numbers: BTreeSet<usize> = descriptor.named().collect();
+    let numbers: BTreeSet<usize> = descriptor.instances().collect();
     let leads_here = locals
         .iter()
         .any(|local| numbers.contains(&local.number()) && is_selected(service, local.role()));

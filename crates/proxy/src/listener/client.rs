@@ -14,7 +14,7 @@ use rustbalance_runtime::net;
 use rustbalance_types::stream::{CircuitId, ClientStream, EndReason, IncomingStream, Party};
 
 use super::handoff::StreamGuard;
-use crate::circuit::Circuit;
+use crate::circuit::ListenerCircuit;
 use crate::delivery::end_on_close;
 use crate::forward::forward;
 use crate::{ConnectedStream, stream};
@@ -64,7 +64,7 @@ pub(super) struct ListenerClient {
     pub(super) socket: KernelSocket,
     /// Counts the connection as a stream of its core.
     pub(super) guard: StreamGuard,
-    pub(super) circuit: Circuit,
+    pub(super) circuit: ListenerCircuit,
 }
 
 impl ClientStream for ListenerClient {

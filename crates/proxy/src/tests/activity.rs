@@ -15,7 +15,7 @@ use crate::config::{BackendAddress, PortConfig, PortTarget};
 /// Sends a request of four bytes to a new backend, which sends `answer` and closes.
 async fn proxy_after(answer: &[u8]) -> Arc<ServiceProxy> {
     let (listener, address) = listen().await;
-    let proxy = ServiceProxy::new(vec![port_80(vec![address])]);
+    let proxy = ServiceProxy::for_tests(vec![port_80(vec![address])]);
     assert!(proxy.status()[0].untried);
     let (begun, mut client, _) = begin(80);
     client.write_all(b"ping").await.expect("the pipe has room");
@@ -52,7 +52,7 @@ async fn a_backend_that_accepts_and_sends_nothing_serves_no_client_and_stays_up(
 
 #[tokio::test]
 async fn the_built_in_page_counts_as_an_answer() {
-    let proxy = ServiceProxy::new(vec![PortConfig::new(80, PortTarget::Hello)]);
+    let proxy = ServiceProxy::for_tests(vec![PortConfig::new(80, PortTarget::Hello)]);
     let (begun, mut client, _) = begin(80);
     client.write_all(b"GET / HTTP/1.0\r\n\r\n").await.expect("the pipe has room");
     soon(serve(&proxy, begun, &Arc::new(InstanceCounters::default()))).await.expect("no panic");
@@ -63,7 +63,7 @@ async fn the_built_in_page_counts_as_an_answer() {
 async fn the_status_has_the_error_of_a_socket_that_cannot_be_reached() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("app.sock");
-    let proxy = ServiceProxy::new(vec![port_80(vec![BackendAddress::Unix(path.clone())])]);
+    let proxy = ServiceProxy::for_tests(vec![port_80(vec![BackendAddress::Unix(path.clone())])]);
     let set_mode = |mode| {
         let permissions = std::fs::Permissions::from_mode(mode);
         std::fs::set_permissions(directory.path(), permissions).expect("it is ours");

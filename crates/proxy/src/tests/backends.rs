@@ -61,7 +61,7 @@ fn long_form(backends: Vec<BackendConfig>) -> PortConfig {
 async fn a_backend_gets_no_more_connections_than_it_may_and_who_waits_is_next() {
     let (listener, address) = listen().await;
     let one = BackendConfig { connections_max: Some(1), ..address.into() };
-    let proxy = ServiceProxy::new(vec![PortConfig {
+    let proxy = ServiceProxy::for_tests(vec![PortConfig {
         queue_max: 1,
         queue_timeout: Duration::from_secs(60),
         ..long_form(vec![one])
@@ -91,7 +91,7 @@ async fn who_waits_too_long_is_refused_and_a_new_limit_is_noticed() {
         queue_timeout: Duration::from_secs(seconds),
         ..long_form(vec![limited(most)])
     };
-    let proxy = ServiceProxy::new(vec![config(Some(1), 0)]);
+    let proxy = ServiceProxy::for_tests(vec![config(Some(1), 0)]);
     let first = open(&proxy, &listener).await;
     assert_eq!(refused(&proxy, 80).await, EndReason::ResourceLimit);
 
@@ -111,7 +111,7 @@ async fn who_waits_too_long_is_refused_and_a_new_limit_is_noticed() {
 async fn a_stand_in_is_used_only_while_no_other_is_up() {
     let ((main, main_address), (stand_in, its_address)) = (listen().await, listen().await);
     let backup = BackendConfig { backup: true, ..its_address.into() };
-    let proxy = ServiceProxy::new(vec![long_form(vec![backup, main_address.clone().into()])]);
+    let proxy = ServiceProxy::for_tests(vec![long_form(vec![backup, main_address.clone().into()])]);
     for _ in 0..3 {
         open(&proxy, &main).await.end().await;
     }
@@ -136,7 +136,7 @@ async fn a_stand_in_is_used_only_while_no_other_is_up() {
 async fn a_backend_that_is_taken_out_keeps_its_streams_and_gets_no_more() {
     let (listener, address) = listen().await;
     let address = address.to_string();
-    let proxy = ServiceProxy::new(vec![port_80(vec![BackendAddress::Tcp(
+    let proxy = ServiceProxy::for_tests(vec![port_80(vec![BackendAddress::Tcp(
         listener.local_addr().expect("it is bound"),
     )])]);
     let mut first = open(&proxy, &listener).await;
@@ -164,13 +164,13 @@ async fn a_backend_that_is_taken_out_keeps_its_streams_and_gets_no_more() {
 async fn a_backend_that_refused_is_left_alone_but_better_than_none() {
     let (_bound, dead) = closed_port();
     let (listener, alive) = listen().await;
-    let proxy = ServiceProxy::new(vec![port_80(vec![dead.clone(), alive])]);
+    let proxy = ServiceProxy::for_tests(vec![port_80(vec![dead.clone(), alive])]);
     for _ in 0..10 {
         open(&proxy, &listener).await.end().await;
     }
     assert_eq!(proxy.status()[0].failed_total, 1);
     // Where it is the only backend, every stream tries it.
-    let proxy = ServiceProxy::new(vec![port_80(vec![dead])]);
+    let proxy = ServiceProxy::for_tests(vec![port_80(vec![dead])]);
     for tries in 1..4 {
         assert_eq!(refused(&proxy, 80).await, EndReason::ConnectRefused);
         assert_eq!(proxy.status()[0].failed_total, tries);
@@ -181,7 +181,7 @@ async fn a_backend_that_refused_is_left_alone_but_better_than_none() {
 async fn backends_that_were_all_out_share_the_load_again_soon_after_they_are_back() {
     let bound = [closed_port(), closed_port(), closed_port()];
     let addresses = bound.iter().map(|(_, address)| address.clone()).collect();
-    let proxy = ServiceProxy::new(vec![port_80(addresses)]);
+    let proxy = ServiceProxy::for_tests(vec![port_80(addresses)]);
     while proxy.status().iter().any(|status| status.failed_total < 12) {
         assert_eq!(refused(&proxy, 80).await, EndReason::ConnectRefused);
     }
@@ -218,7 +218,8 @@ async fn the_proxy_header_comes_first_and_whole() {
         (ProxyProtocol::V2, b"\r\n\r\n\0\r\nQUIT\n\x21\x21".as_slice()),
     ] {
         let config = port_80(vec![address.clone()]);
-        let proxy = ServiceProxy::new(vec![PortConfig { proxy_protocol: Some(version), ..config }]);
+        let proxy =
+            ServiceProxy::for_tests(vec![PortConfig { proxy_protocol: Some(version), ..config }]);
         let mut stream = open(&proxy, &listener).await;
         // Also for a backend that speaks first, before the client has sent anything.
         let mut head = vec![0; expected.len()];

@@ -30,7 +30,7 @@ fn checked(
 ) -> Arc<ServiceProxy> {
     let check = Some(check(request));
     let config = PortConfig { check, proxy_protocol, ..port_80(vec![address]) };
-    let proxy = ServiceProxy::new(vec![config]);
+    let proxy = ServiceProxy::for_tests(vec![config]);
     tokio::spawn(health::watch(Arc::downgrade(&proxy)));
     proxy
 }
@@ -135,7 +135,7 @@ async fn http_checks_want_a_good_status_in_time() {
 async fn checks_end_with_their_proxy() {
     let (_bound, address) = closed_port();
     let config = PortConfig { check: Some(check(CheckRequest::Tcp)), ..port_80(vec![address]) };
-    let proxy = ServiceProxy::new(vec![config]);
+    let proxy = ServiceProxy::for_tests(vec![config]);
     let watch = tokio::spawn(health::watch(Arc::downgrade(&proxy)));
     once(&proxy, |status| status.check.is_some()).await;
     drop(proxy);
@@ -171,7 +171,7 @@ async fn a_good_check_puts_a_backend_back_that_streams_were_refused_at() {
     let (bound, address) = closed_port();
     let check = CheckConfig { fall: 100, ..check(CheckRequest::Tcp) };
     let config = PortConfig { check: Some(check), ..port_80(vec![address]) };
-    let proxy = ServiceProxy::new(vec![config]);
+    let proxy = ServiceProxy::for_tests(vec![config]);
     assert_eq!(refused(&proxy, 80).await, EndReason::ConnectRefused);
     assert_eq!(proxy.status()[0].state, BackendState::Down);
     let _listener = bound.listen(8).expect("it is bound");
@@ -185,7 +185,7 @@ async fn a_good_check_puts_a_backend_back_that_streams_were_refused_at() {
 #[tokio::test]
 async fn a_backend_that_is_not_checked_is_found_again_without_a_client() {
     let (bound, address) = closed_port();
-    let proxy = ServiceProxy::new(vec![port_80(vec![address])]);
+    let proxy = ServiceProxy::for_tests(vec![port_80(vec![address])]);
     assert_eq!(refused(&proxy, 80).await, EndReason::ConnectRefused);
     assert_eq!(proxy.status()[0].state, BackendState::Down);
     tokio::spawn(health::watch(Arc::downgrade(&proxy)));

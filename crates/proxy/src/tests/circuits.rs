@@ -26,7 +26,7 @@ fn proxy(backends: Vec<(BackendAddress, Verdict)>) -> Arc<ServiceProxy> {
         ..BackendConfig::from(address)
     };
     let target = PortTarget::Backends(backends.into_iter().map(backend).collect());
-    ServiceProxy::new(vec![PortConfig { target, ..port_80(Vec::new()) }])
+    ServiceProxy::for_tests(vec![PortConfig { target, ..port_80(Vec::new()) }])
 }
 
 #[tokio::test]

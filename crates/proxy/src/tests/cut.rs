@@ -85,7 +85,7 @@ fn an_idle_stream_of_a_circuit_is_aborted_and_its_backend_reset() {
         let port = PortConfig { idle_timeout: Some(SHORT), ..port_80(vec![address]) };
         let (begun, mut client, fate) = begin(80);
         let counters = Arc::new(InstanceCounters::default());
-        let served = ServiceProxy::new(vec![port]);
+        let served = ServiceProxy::for_tests(vec![port]);
         let served = served.serve(begun, &counters, 7);
         let client = async {
             client.write_all(UPLOAD).await.expect("there is room");

@@ -56,7 +56,7 @@ fn ended_stream() -> (Begun, DuplexStream, Arc<Mutex<Fate>>) {
 }
 
 async fn serve_on_ring(port: PortConfig, begun: Begun) -> StreamOutcome {
-    ServiceProxy::new(vec![port]).serve(begun, &Arc::default(), 7).await
+    ServiceProxy::for_tests(vec![port]).serve(begun, &Arc::default(), 7).await
 }
 
 /// Waits for a thread, while the ring goes on.
@@ -93,7 +93,7 @@ async fn every_byte_that_is_taken_from_a_handler_after_an_end_is_counted() {
     let mut handlers = Handlers::default();
     let mut inbox = handlers.add("shop", 1);
     let port = port_80(vec![BackendAddress::Handler("shop".to_owned())]);
-    let proxy = ServiceProxy::with_reach(vec![port], handlers.into());
+    let proxy = ServiceProxy::new(vec![port], handlers.into());
     let (begun, _, fate) = ended_stream();
     let served = serve(&proxy, begun, &Arc::default());
     let mut stream = soon(inbox.next()).await.expect("the proxy lives");
@@ -111,7 +111,7 @@ fn dropped_bytes_count_against_the_circuits_rate() {
     on_ring(|| async {
         let (listener, address) = narrow_backend();
         let backend = std::thread::spawn(move || answer(accept(&listener)));
-        let proxy = ServiceProxy::new(vec![port_80(vec![address])]);
+        let proxy = ServiceProxy::for_tests(vec![port_80(vec![address])]);
         let bytes = Some(Rate { per_second: 1, burst: limits::DISCARDED_BYTES_MAX as u64 / 2 });
         let over = OverLimit::Close;
         proxy.set_circuit_limits(CircuitLimits { bytes, over, ..CircuitLimits::default() });
@@ -190,7 +190,7 @@ async fn a_backend_that_answers_while_it_reads_gets_the_whole_request() {
     let mut handlers = Handlers::default();
     let mut inbox = handlers.add("echo", 1);
     let port = port_80(vec![BackendAddress::Handler("echo".to_owned())]);
-    let proxy = ServiceProxy::with_reach(vec![port], handlers.into());
+    let proxy = ServiceProxy::new(vec![port], handlers.into());
     let (begun, mut client, _fate) = ended_stream();
     let served = serve(&proxy, begun, &Arc::new(InstanceCounters::default()));
     let (mut read, mut write) = tokio::io::split(soon(inbox.next()).await.expect("it comes"));

@@ -132,7 +132,7 @@ impl Core {
             BackendKind::Unix => BackendAddress::Unix(path),
             BackendKind::Handler => BackendAddress::Handler("app".to_owned()),
         };
-        let proxy = ServiceProxy::with_reach(vec![port(port_80(vec![address]))], handlers.into());
+        let proxy = ServiceProxy::new(vec![port(port_80(vec![address]))], handlers.into());
         proxy.set_circuit_limits(limits);
         let (begun, onion, fate) = begin(80);
         let (socket, accepted) = connection().await;

@@ -275,8 +275,11 @@ async fn a_backend_that_hangs_is_found_by_its_check_and_keeps_the_streams_it_has
     let (interval, timeout) = (Duration::from_millis(20), Duration::from_millis(100));
     let check = CheckConfig { rise: 2, fall: 2, ..CheckConfig::new(request, interval, timeout) };
     let target = PortTarget::backends([its_address, address]);
-    let proxy =
-        ServiceProxy::new(vec![PortConfig { target, check: Some(check), ..port_80(Vec::new()) }]);
+    let proxy = ServiceProxy::for_tests(vec![PortConfig {
+        target,
+        check: Some(check),
+        ..port_80(Vec::new())
+    }]);
     let counters = Arc::new(InstanceCounters::default());
     // Nothing is checked yet: the first stream goes to the one that hangs, and is open.
     let (begun, mut client, fate) = begin(80);

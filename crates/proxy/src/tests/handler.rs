@@ -18,7 +18,7 @@ fn shop(waiting_max: usize) -> (Arc<ServiceProxy>, Inbox) {
     let mut handlers = Handlers::default();
     let inbox = handlers.add("shop", waiting_max);
     let backend = BackendAddress::Handler("shop".to_owned());
-    (ServiceProxy::with_reach(vec![port_80(vec![backend])], handlers.into()), inbox)
+    (ServiceProxy::new(vec![port_80(vec![backend])], handlers.into()), inbox)
 }
 
 #[tokio::test]
@@ -65,7 +65,7 @@ async fn a_handler_with_a_full_inbox_or_without_anybody_refuses() {
 
     let unknown = BackendAddress::Handler("nobody".to_owned());
     assert_eq!(
-        refused(&ServiceProxy::new(vec![port_80(vec![unknown])]), 80).await,
+        refused(&ServiceProxy::for_tests(vec![port_80(vec![unknown])]), 80).await,
         EndReason::ConnectRefused
     );
 }
@@ -73,7 +73,7 @@ async fn a_handler_with_a_full_inbox_or_without_anybody_refuses() {
 #[tokio::test]
 async fn open_streams_keep_their_backend_when_the_ports_change() {
     let ((first, first_address), (second, second_address)) = (listen().await, listen().await);
-    let proxy = ServiceProxy::new(vec![port_80(vec![first_address.clone()])]);
+    let proxy = ServiceProxy::for_tests(vec![port_80(vec![first_address.clone()])]);
     let counters = Arc::new(InstanceCounters::default());
     let (begun, mut old_client, _fate) = begin(80);
     let old = serve(&proxy, begun, &counters);

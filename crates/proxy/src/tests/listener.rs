@@ -77,7 +77,7 @@ impl Served {
         (listen, address): (BackendAddress, SocketAddr),
         passed: Vec<PassedSocket>,
     ) -> Served {
-        let proxy = ServiceProxy::new(vec![port]);
+        let proxy = ServiceProxy::for_tests(vec![port]);
         let config = ListenConfig {
             address: listen,
             service: "main".to_owned(),

@@ -24,7 +24,7 @@ fn named(host: &str, port: u16) -> PortConfig {
 async fn a_name_is_looked_up_beforehand_and_not_for_a_stream() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("loopback is up");
     let port = listener.local_addr().expect("it is bound").port();
-    let proxy = ServiceProxy::new(vec![named("localhost", port)]);
+    let proxy = ServiceProxy::for_tests(vec![named("localhost", port)]);
     // The name was not looked up, so there is no address to connect to.
     assert_eq!(refused(&proxy, 80).await, EndReason::ConnectRefused);
     tokio::spawn(health::watch(Arc::downgrade(&proxy)));
@@ -48,7 +48,7 @@ async fn a_name_is_looked_up_beforehand_and_not_for_a_stream() {
 #[tokio::test]
 async fn a_name_that_nobody_knows_is_a_backend_that_refuses() {
     // `.invalid` is reserved: no such name exists (RFC 6761).
-    let proxy = ServiceProxy::new(vec![named("nobody.invalid", 80)]);
+    let proxy = ServiceProxy::for_tests(vec![named("nobody.invalid", 80)]);
     tokio::spawn(health::watch(Arc::downgrade(&proxy)));
     assert_eq!(refused(&proxy, 80).await, EndReason::ConnectRefused);
 }
@@ -68,7 +68,8 @@ async fn localhost_is_both_loopback_addresses_without_a_look_up() {
         let listener = tokio::net::TcpListener::bind(format!("{ip}:0")).await;
         let listener = listener.expect("loopback is up");
         let port = listener.local_addr().expect("it is bound").port();
-        let proxy = ServiceProxy::new(vec![port_80(vec![BackendAddress::Localhost { port }])]);
+        let proxy =
+            ServiceProxy::for_tests(vec![port_80(vec![BackendAddress::Localhost { port }])]);
         // No task that looks names up runs here.
         let accept = async { drop(listener.accept().await.expect("it comes here")) };
         assert_eq!(carried(&proxy, accept).await, StreamOutcome::Done, "{ip}");
@@ -86,7 +87,8 @@ async fn an_abstract_socket_is_reached_by_its_name() {
     let listener = std::os::unix::net::UnixListener::bind_addr(&address).expect("it is free");
     listener.set_nonblocking(true).expect("a socket");
     let listener = tokio::net::UnixListener::from_std(listener).expect("a runtime");
-    let proxy = ServiceProxy::new(vec![port_80(vec![BackendAddress::UnixAbstract(name.clone())])]);
+    let proxy =
+        ServiceProxy::for_tests(vec![port_80(vec![BackendAddress::UnixAbstract(name.clone())])]);
     let accept = async { drop(listener.accept().await.expect("it comes here")) };
     assert_eq!(carried(&proxy, accept).await, StreamOutcome::Done);
     assert_eq!(proxy.status()[0].address, format!("unix:@{name}"));
@@ -96,7 +98,7 @@ async fn an_abstract_socket_is_reached_by_its_name() {
 async fn a_name_that_was_not_found_yet_does_not_count_as_a_refusal() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("loopback is up");
     let port = listener.local_addr().expect("it is bound").port();
-    let proxy = ServiceProxy::new(vec![named("localhost", port)]);
+    let proxy = ServiceProxy::for_tests(vec![named("localhost", port)]);
     // As many refusals would leave the backend alone for 16 s, until a stream has tried it.
     for _ in 0..5 {
         assert_eq!(refused(&proxy, 80).await, EndReason::ConnectRefused);

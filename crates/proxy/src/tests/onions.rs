@@ -74,7 +74,7 @@ fn proxy(
     let address = BackendAddress::Onion { host: "abc.onion".to_owned(), port };
     let onions: Arc<dyn OpenOnion> = Arc::clone(pipes) as _;
     let reach = Reach { onions: Some(onions), ..Reach::default() };
-    ServiceProxy::with_reach(vec![config(port_80(vec![address]))], reach)
+    ServiceProxy::new(vec![config(port_80(vec![address]))], reach)
 }
 
 #[tokio::test]
@@ -125,7 +125,7 @@ async fn a_service_that_refuses_is_a_backend_that_does_and_so_is_one_without_tor
     assert_eq!(refused(&refusing, 80).await, EndReason::ConnectRefused);
     assert_eq!(refusing.status()[0].state, BackendState::Down);
     let address = BackendAddress::Onion { host: "abc.onion".to_owned(), port: 80 };
-    let alone = ServiceProxy::new(vec![port_80(vec![address])]);
+    let alone = ServiceProxy::for_tests(vec![port_80(vec![address])]);
     assert_eq!(refused(&alone, 80).await, EndReason::ConnectRefused);
 }
 

@@ -81,7 +81,7 @@ fn entries(servers: &[&Server]) -> Vec<BackendConfig> {
 }
 
 fn watched(port: PortConfig) -> Arc<ServiceProxy> {
-    let proxy = ServiceProxy::new(vec![port]);
+    let proxy = ServiceProxy::for_tests(vec![port]);
     tokio::spawn(health::watch(Arc::downgrade(&proxy)));
     proxy
 }
@@ -151,7 +151,7 @@ async fn a_new_process_inherits_commands_and_verdicts_and_spares_an_unchecked_ba
     let old = watched(checked_patiently(entries(&[&bad, &good, &out])));
     old.set_backend_command(&out.address.to_string(), None, BackendCommand::Maintenance);
     once(&old, |bad| bad.state == BackendState::Down && old.status()[1].check.is_some()).await;
-    let new = ServiceProxy::new(vec![checked(entries(&[&added, &bad, &good, &out]))]);
+    let new = ServiceProxy::for_tests(vec![checked(entries(&[&added, &bad, &good, &out]))]);
     old.status().iter().for_each(|backend| new.inherit_backend(backend));
     assert_eq!(visit(&new, 0..4).await, "gggg");
     new.set_backend_command(&good.address.to_string(), None, BackendCommand::Drain);
@@ -192,7 +192,7 @@ async fn each_address_of_a_name_is_balanced_and_checked_within_the_names_weight(
 async fn an_address_on_which_the_server_never_listened_is_no_failure_of_its_name() {
     let (_bound, unused) = closed_port();
     let web = server(b'w', HEALTHY).await;
-    let proxy = ServiceProxy::new(vec![port_of(vec![name()])]);
+    let proxy = ServiceProxy::for_tests(vec![port_of(vec![name()])]);
     resolve(&proxy, &[&unused, &web.address]);
     assert_eq!(visit(&proxy, 0..4).await, "wwww");
     assert_eq!((proxy.status()[0].state, proxy.status()[0].failed_total), (BackendState::Up, 0));
@@ -205,7 +205,7 @@ async fn visitors_keep_their_server_when_another_leaves_or_joins() {
     let pool =
         |servers| vec![PortConfig { balance: Balance::Circuit, ..port_of(entries(servers)) }];
     let new_circuits = || [(); 100].map(|()| circuit_number::allocate());
-    let proxy = ServiceProxy::new(pool(&all[..4]));
+    let proxy = ServiceProxy::for_tests(pool(&all[..4]));
     visit(&proxy, [circuit_number::allocate()]).await;
     proxy.set_backend_command(&servers[0].address.to_string(), None, BackendCommand::Drain);
     let circuits = new_circuits();
@@ -229,8 +229,10 @@ async fn next_millisecond() {
 #[tokio::test]
 async fn visitors_keep_their_server_while_each_answer_lists_three_of_six() {
     let servers = futures::future::join_all(b"abcdef".map(|name| server(name, HEALTHY))).await;
-    let proxy =
-        ServiceProxy::new(vec![PortConfig { balance: Balance::Circuit, ..port_of(vec![name()]) }]);
+    let proxy = ServiceProxy::for_tests(vec![PortConfig {
+        balance: Balance::Circuit,
+        ..port_of(vec![name()])
+    }]);
     let answer = |indexes: [usize; 3]| resolve(&proxy, &indexes.map(|at| &servers[at].address));
     let new_circuits = || [(); 12].map(|()| circuit_number::allocate());
     let mut visitors = Vec::new();
@@ -252,7 +254,7 @@ async fn visitors_keep_their_server_while_each_answer_lists_three_of_six() {
 async fn an_address_that_is_gone_gets_no_new_visitor_and_is_held_only_for_sticky_ones() {
     let (old, new) = (server(b'o', HEALTHY).await, server(b'n', HEALTHY).await);
     for (balance, held) in [(Balance::Circuit, "o"), (Balance::RoundRobin, "n")] {
-        let proxy = ServiceProxy::new(vec![PortConfig { balance, ..port_of(vec![name()]) }]);
+        let proxy = ServiceProxy::for_tests(vec![PortConfig { balance, ..port_of(vec![name()]) }]);
         resolve(&proxy, &[&old.address]);
         let early = [circuit_number::allocate()];
         assert_eq!(visit(&proxy, early).await, "o");
@@ -272,7 +274,8 @@ async fn a_greedy_circuit_leaves_a_quarter_to_modest_and_preferred_ones_and_keep
     let web = server(b'w', HEALTHY).await;
     let limited = BackendConfig { connections_max: Some(80), ..web.address.clone().into() };
     let queue_timeout = Duration::from_secs(120);
-    let proxy = ServiceProxy::new(vec![PortConfig { queue_timeout, ..port_of(vec![limited]) }]);
+    let proxy =
+        ServiceProxy::for_tests(vec![PortConfig { queue_timeout, ..port_of(vec![limited]) }]);
     let preferred = begin(80).0.of_circuit(4);
     let preferred = preferred.circuit_id();
     assert!(proxy.set_verdict(preferred, Verdict::Preferred, queue_timeout));

@@ -48,7 +48,7 @@ async fn where_one_circuit_waits_with_1024_streams_anothers_only_stream_is_serve
     let target = PortTarget::Backends(vec![one]);
     let queue_timeout = Duration::from_secs(120);
     let proxy =
-        ServiceProxy::new(vec![PortConfig { target, queue_timeout, ..port_80(Vec::new()) }]);
+        ServiceProxy::for_tests(vec![PortConfig { target, queue_timeout, ..port_80(Vec::new()) }]);
     // One has the place, and the queue is full.
     let mut greedy = vec![client(&proxy, 1).await];
     let (who, first) = next(&listener).await;

@@ -41,7 +41,7 @@ const BODY_BYTES: usize = 12 << 20;
 #[tokio::test]
 async fn both_directions_carry_12_mib_at_once_and_every_byte_arrives() {
     let (listener, address) = listen().await;
-    let proxy = ServiceProxy::new(vec![port_80(vec![address])]);
+    let proxy = ServiceProxy::for_tests(vec![port_80(vec![address])]);
     let counters = Arc::new(InstanceCounters::default());
     let (begun, client, fate) = begin(80);
     let served = serve(&proxy, begun, &counters);
@@ -97,7 +97,7 @@ async fn a_client_that_does_not_read_stops_the_backend_and_costs_one_buffer() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("app.sock");
     let listener = tokio::net::UnixListener::bind(&path).expect("a new socket");
-    let proxy = ServiceProxy::new(vec![port_80(vec![BackendAddress::Unix(path)])]);
+    let proxy = ServiceProxy::for_tests(vec![port_80(vec![BackendAddress::Unix(path)])]);
     let counters = Arc::new(InstanceCounters::default());
     let (begun, mut client, _fate) = begin(80);
     let served = serve(&proxy, begun, &counters);
@@ -121,7 +121,7 @@ async fn a_client_that_does_not_read_stops_the_backend_and_costs_one_buffer() {
 #[tokio::test]
 async fn a_backend_hears_that_the_client_has_ended_and_its_answer_is_still_delivered() {
     let (listener, address) = listen().await;
-    let proxy = ServiceProxy::new(vec![port_80(vec![address])]);
+    let proxy = ServiceProxy::for_tests(vec![port_80(vec![address])]);
     let counters = Arc::new(InstanceCounters::default());
     let (begun, mut client, _fate) = begin(80);
     let served = serve(&proxy, begun, &counters);
@@ -143,7 +143,7 @@ async fn a_backend_hears_that_the_client_has_ended_and_its_answer_is_still_deliv
 #[tokio::test]
 async fn after_a_tor_client_has_ended_a_short_answer_is_read_and_dropped() {
     let (listener, address) = listen().await;
-    let proxy = ServiceProxy::new(vec![port_80(vec![address])]);
+    let proxy = ServiceProxy::for_tests(vec![port_80(vec![address])]);
     let counters = Arc::new(InstanceCounters::default());
     let (begun, mut client, fate) = begin(80);
     let served = serve(&proxy, begun.with_tor_end(), &counters);
@@ -165,7 +165,7 @@ async fn after_a_tor_client_has_ended_a_short_answer_is_read_and_dropped() {
 async fn an_upload_arrives_whole_though_the_backend_answers_a_client_that_has_ended() {
     for backend_ends in [false, true] {
         let (listener, address) = listen().await;
-        let proxy = ServiceProxy::new(vec![port_80(vec![address])]);
+        let proxy = ServiceProxy::for_tests(vec![port_80(vec![address])]);
         let counters = Arc::new(InstanceCounters::default());
         let (begun, mut client, fate) = begin(80);
         fate.lock().takes_nothing = true;
@@ -229,7 +229,7 @@ async fn a_backend_that_does_not_close_after_the_client_is_left() {
 #[tokio::test]
 async fn a_backend_that_breaks_off_in_mid_stream_aborts_the_stream_after_what_it_had_sent() {
     let (listener, address) = listen().await;
-    let proxy = ServiceProxy::new(vec![port_80(vec![address])]);
+    let proxy = ServiceProxy::for_tests(vec![port_80(vec![address])]);
     let counters = Arc::new(InstanceCounters::default());
     let (begun, mut client, fate) = begin(80);
     let served = serve(&proxy, begun, &counters);
@@ -251,7 +251,7 @@ async fn answer_early(
     end: impl AsyncFnOnce(tokio::net::TcpStream),
 ) -> StreamOutcome {
     let (listener, address) = listen().await;
-    let proxy = ServiceProxy::new(vec![port_80(vec![address])]);
+    let proxy = ServiceProxy::for_tests(vec![port_80(vec![address])]);
     let counters = Arc::new(InstanceCounters::default());
     let (begun, client, _fate) = begin(80);
     let served = serve(&proxy, begun, &counters);
@@ -328,7 +328,7 @@ async fn the_writer_is_flushed_when_the_backend_pauses_and_not_after_each_read()
 #[tokio::test]
 async fn a_client_that_breaks_off_resets_the_backend() {
     let (listener, address) = listen().await;
-    let proxy = ServiceProxy::new(vec![port_80(vec![address])]);
+    let proxy = ServiceProxy::for_tests(vec![port_80(vec![address])]);
     let counters = Arc::new(InstanceCounters::default());
     let (begun, client, fate) = begin(80);
     let served = serve(&proxy, begun, &counters);

@@ -30,7 +30,7 @@ async fn a_port_that_is_not_served_closes_the_circuit_and_each_of_a_range_is_ser
     let (_listener, address) = listen().await;
     let mut config = port_80(vec![address]);
     (config.virtual_first, config.virtual_last) = (8000, 8010);
-    let proxy = ServiceProxy::new(vec![config]);
+    let proxy = ServiceProxy::for_tests(vec![config]);
     for port in [0, 80, 7999, 8011] {
         let counters = Arc::new(InstanceCounters::default());
         let (begun, _client, fate) = begin(port);
@@ -58,7 +58,7 @@ async fn a_port_that_is_not_served_closes_the_circuit_and_each_of_a_range_is_ser
 #[tokio::test]
 async fn a_backend_that_refuses_is_told_to_the_client_and_shown_as_down() {
     let (_bound, address) = closed_port();
-    let proxy = ServiceProxy::new(vec![port_80(vec![address.clone()])]);
+    let proxy = ServiceProxy::for_tests(vec![port_80(vec![address.clone()])]);
     assert_eq!(proxy.status()[0].state, BackendState::Up);
     assert_eq!(refused(&proxy, 80).await, EndReason::ConnectRefused);
     assert_eq!(refused(&proxy, 80).await, EndReason::ConnectRefused);
@@ -71,14 +71,14 @@ async fn a_backend_that_refuses_is_told_to_the_client_and_shown_as_down() {
 async fn a_unix_socket_that_is_not_there_is_a_backend_that_refuses() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let address = BackendAddress::Unix(directory.path().join("none.sock"));
-    let proxy = ServiceProxy::new(vec![port_80(vec![address])]);
+    let proxy = ServiceProxy::for_tests(vec![port_80(vec![address])]);
     assert_eq!(refused(&proxy, 80).await, EndReason::ConnectRefused);
 }
 
 #[tokio::test]
 async fn backends_are_used_in_turn() {
     let ((first, first_address), (second, second_address)) = (listen().await, listen().await);
-    let proxy = ServiceProxy::new(vec![port_80(vec![first_address, second_address])]);
+    let proxy = ServiceProxy::for_tests(vec![port_80(vec![first_address, second_address])]);
     let counters = Arc::new(InstanceCounters::default());
     for _ in 0..5 {
         for listener in [&first, &second] {
@@ -96,7 +96,7 @@ async fn backends_are_used_in_turn() {
 async fn a_stream_goes_to_the_next_backend_when_one_refuses() {
     let (_bound, dead) = closed_port();
     let (listener, alive) = listen().await;
-    let proxy = ServiceProxy::new(vec![port_80(vec![dead, alive])]);
+    let proxy = ServiceProxy::for_tests(vec![port_80(vec![dead, alive])]);
     let counters = Arc::new(InstanceCounters::default());
     for _ in 0..4 {
         let (begun, mut client, _fate) = begin(80);
@@ -129,10 +129,13 @@ async fn a_silent_backend_is_a_timeout_and_one_that_wakes_up_in_time_serves() {
     let (listener, _first) = crowded(&path);
     let mut config = port_80(vec![BackendAddress::Unix(path)]);
     config.connect_timeout = Duration::from_millis(50);
-    assert_eq!(refused(&ServiceProxy::new(vec![config.clone()]), 80).await, EndReason::Timeout);
+    assert_eq!(
+        refused(&ServiceProxy::for_tests(vec![config.clone()]), 80).await,
+        EndReason::Timeout
+    );
 
     config.connect_timeout = Duration::from_secs(60);
-    let proxy = ServiceProxy::new(vec![config]);
+    let proxy = ServiceProxy::for_tests(vec![config]);
     let (begun, client, _fate) = begin(80);
     drop(client);
     let served = serve(&proxy, begun, &Arc::new(InstanceCounters::default()));
@@ -145,7 +148,7 @@ async fn a_silent_backend_is_a_timeout_and_one_that_wakes_up_in_time_serves() {
 /// Port 80 with the built-in page.
 fn hello() -> Arc<ServiceProxy> {
     let config = PortConfig { target: PortTarget::Hello, ..port_80(Vec::new()) };
-    ServiceProxy::new(vec![config])
+    ServiceProxy::for_tests(vec![config])
 }
 
 #[tokio::test]

@@ -49,7 +49,7 @@ fn tls_server() -> BackendAddress {
 async fn first_result(request: CheckRequest, tls: bool, status: Option<u16>) -> String {
     let timeout = std::time::Duration::from_secs(30);
     let check = Some(CheckConfig { timeout, tls, status, ..check(request) });
-    let proxy = ServiceProxy::new(vec![PortConfig { check, ..port_80(vec![tls_server()]) }]);
+    let proxy = ServiceProxy::for_tests(vec![PortConfig { check, ..port_80(vec![tls_server()]) }]);
     tokio::spawn(health::watch(Arc::downgrade(&proxy)));
     once(&proxy, |status| status.check.is_some()).await.check.expect("it was checked")
 }

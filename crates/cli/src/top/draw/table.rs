@@ -4,7 +4,7 @@
 use ratatui_core::buffer::Buffer;
 use ratatui_core::layout::Rect;
 
-use crate::top::cells::{Cell, Column, Row, Sort, Tone, filter_and_sort};
+use crate::top::cells::{Column, Row, Sort, TableCell, Tone, filter_and_sort};
 use crate::top::palette::Palette;
 use crate::top::rows::TABLES;
 use crate::top::text::{truncate, width};
@@ -37,7 +37,7 @@ pub(super) fn draw(
     view.tables[table_index].rows_above = rows_above;
 
     let is_active = view.active == table_index;
-    let draw_cells = |buffer: &mut Buffer, line: u16, cells: &[Cell]| {
+    let draw_cells = |buffer: &mut Buffer, line: u16, cells: &[TableCell]| {
         let mut x = area.x;
         for &(column, column_width) in &chosen {
             let cell = cells.get(column).cloned().unwrap_or_default();
@@ -84,9 +84,9 @@ fn first_visible_row(previous: usize, selected: usize, rows: usize, visible_rows
 }
 
 /// Returns the cells of the header. The column by which the rows are sorted gets a marker.
-fn titles(columns: &[Column], sort: Sort, palette: Palette) -> Vec<Cell> {
-    let mut titles: Vec<Cell> =
-        columns.iter().map(|column| Cell::text(column.title, Tone::Plain)).collect();
+fn titles(columns: &[Column], sort: Sort, palette: Palette) -> Vec<TableCell> {
+    let mut titles: Vec<TableCell> =
+        columns.iter().map(|column| TableCell::text(column.title, Tone::Plain)).collect();
     if let Some(sorted) = sort.column {
         titles[sorted].text.push_str(palette.sort_marker(sort.reversed));
     }
@@ -105,7 +105,7 @@ fn natural_widths(columns: &[Column], rows: &[Row], sort: Sort) -> Vec<usize> {
     let natural_width = |(index, column): (usize, &Column)| {
         let title = column.title.len() + usize::from(sort.column == Some(index));
         let cells = rows.iter().filter_map(|row| row.cells.get(index));
-        let widest = cells.map(|cell: &Cell| width(&cell.text)).max().unwrap_or_default();
+        let widest = cells.map(|cell: &TableCell| width(&cell.text)).max().unwrap_or_default();
         title.max(column.min_width).max(widest)
     };
     columns.iter().enumerate().map(natural_width).collect()

@@ -1,7 +1,7 @@
 //! Real puzzles, from the descriptor to a core's queue.
 
-mod released;
 mod simulation;
+mod stored;
 
 use std::path::Path;
 use std::sync::Arc;

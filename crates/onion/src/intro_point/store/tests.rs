@@ -1,6 +1,6 @@
 //! Which points a later process or generation inherits, with real files and without circuits.
 
-mod released;
+mod stored;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -14,14 +14,14 @@ use super::history::{DescriptorHistory, Digest};
 use super::revision::Revisions;
 use crate::FileMask;
 use crate::descriptor::period::PeriodKeys;
-use crate::released::{self, MASKED};
+use crate::stored::{self, MASKED};
 
 /// The commit of each release, and how many descriptors its service `main` had published.
 const RELEASES: [(&str, usize); 3] = [("23b8155", 2), ("17311ff", 4), ("1d08e5ac", 2)];
 
 /// Returns the path of a file that `release` wrote.
 fn fixture(release: &str, name: &str) -> PathBuf {
-    released::fixture(release).join("single").join(name)
+    stored::fixture(release).join("single").join(name)
 }
 
 /// Returns the content of a file.
@@ -84,20 +84,20 @@ fn descriptors_that_a_release_has_published_are_known_as_ours() {
 /// A C tor client has fetched `descriptor` in this time period of a private network.
 #[test]
 fn the_masked_files_of_a_release_have_the_counter_and_the_digest_of_its_descriptor() {
-    let descriptor = read_text(&released::fixture("1d08e5ac/added/descriptor"));
+    let descriptor = read_text(&stored::fixture("1d08e5ac/added/descriptor"));
     let period = TimePeriod::from_parts(8, 3_747_434, 0);
-    let period = PeriodKeys::derive(&released::service_keys(), period).expect("a master key");
-    let directory = released::fixture(MASKED);
+    let period = PeriodKeys::derive(&stored::service_keys(), period).expect("a master key");
+    let directory = stored::fixture(MASKED);
 
     let path = directory.join("revisions-mirror.json");
     let mut revisions =
-        Revisions::load(&path, released::mask()).expect("the release's counters open");
+        Revisions::load(&path, stored::mask()).expect("the release's counters open");
     let last = revisions.next(period.public.blinded.id(), 1, 0) - 1;
     assert!(descriptor.contains(&format!("\nrevision-counter {last}\n")), "{last}");
 
     let published = DescriptorHistory::load(&directory.join("published-mirror.json"));
     assert!(!published.contains(&Digest::of(&descriptor)), "without the mask");
-    assert!(published.masked(released::mask()).contains(&Digest::of(&descriptor)));
+    assert!(published.masked(stored::mask()).contains(&Digest::of(&descriptor)));
 }
 
 /// Proves that after a failed upgrade the old process does not overwrite its successor's files.

@@ -10,7 +10,7 @@ use super::{PowControl, PowProcess, START, state};
 use crate::FileMask;
 use crate::descriptor::period::PeriodKeys;
 use crate::descriptor::tests::keys;
-use crate::released::{self, fixture, read};
+use crate::stored::{self, fixture, read};
 
 #[test]
 fn a_solution_that_a_release_has_accepted_is_refused() {
@@ -19,7 +19,7 @@ fn a_solution_that_a_release_has_accepted_is_refused() {
 
 #[test]
 fn a_solution_that_a_release_has_stored_with_a_mask_is_refused() {
-    assert_solution_is_spent("1d08e5ac/pow/pow-main", released::mask());
+    assert_solution_is_spent("1d08e5ac/pow/pow-main", stored::mask());
 }
 
 /// Asserts that the recorded solution works, but not once the nonces in `stored` are read.
@@ -27,7 +27,7 @@ fn assert_solution_is_spent(stored: &str, mask: FileMask) {
     let start = SystemTime::UNIX_EPOCH + Duration::from_secs(START);
     let period = TimePeriod::new(Duration::from_hours(24), start, Duration::from_hours(12));
     let period = period.expect("the start is after 1970");
-    let period = PeriodKeys::derive(&released::service_keys(), period).expect("a master key");
+    let period = PeriodKeys::derive(&stored::service_keys(), period).expect("a master key");
     let solution = read("9a7d4dd/pow/solution");
     let [nonce, solution] = *solution.as_chunks::<16>().0 else { panic!("a nonce and a solution") };
     let effort = |state: tempfile::TempDir| {

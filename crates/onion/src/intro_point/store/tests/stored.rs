@@ -14,7 +14,7 @@ use rustbalance_vault::point_record::{ENCRYPTED_BYTES, decrypt, encrypt};
 use tokio::sync::watch;
 
 use super::{TestMachine, TestProcess, machine};
-use crate::released::{self, MASKED, read};
+use crate::stored::{self, MASKED, read};
 use crate::{FileMask, Instances, ServiceSettings};
 
 /// Where a record has the end of its point.
@@ -40,14 +40,14 @@ fn the_points_of_an_added_service_of_a_release_are_found_by_its_mask() {
     let (machine, _root, copies) = copy_points(MASKED, "1d08e5ac/added/inodes");
     // Only an upgrade inherits an added service, so the old process still holds its files.
     copies.iter().for_each(|file| file.lock_shared().expect("no other process has it"));
-    assert_inherited(&machine, released::mask());
+    assert_inherited(&machine, stored::mask());
 }
 
 /// Returns a machine with a copy of the points below `stored`, which the file `inodes` lists.
 /// Also returns the copies, opened.
 fn copy_points(stored: &str, inodes: &str) -> (TestMachine, tempfile::TempDir, Vec<File>) {
     let (machine, root) = machine();
-    let machine = TestMachine { keys: Arc::new(released::service_keys()), ..machine };
+    let machine = TestMachine { keys: Arc::new(stored::service_keys()), ..machine };
 
     let inodes = String::from_utf8(read(inodes)).expect("a text");
     let mut inodes = inodes.lines().map(|line| {
