@@ -10,9 +10,9 @@
 //! are published.
 
 pub(crate) mod files;
-#[cfg(test)]
-mod released;
 mod request;
+#[cfg(test)]
+mod stored;
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::path::PathBuf;
