@@ -31,6 +31,7 @@ pub enum SealTo {
     /// A passphrase.
     Passphrase(Passphrase),
     /// These public keys, `age1...`; at least one.
+    #[expect(deprecated, reason = "these are the keys that `age-keygen` makes")]
     Recipients(Vec<x25519::Recipient>),
 }
 

@@ -12,9 +12,7 @@ use std::fmt;
 use hpke::aead::ChaCha20Poly1305;
 use hpke::kdf::HkdfSha256;
 use hpke::kem::X25519HkdfSha256;
-use hpke::rand_core::{CryptoRng, Error as RngError, RngCore, impls};
 use hpke::{Deserializable as _, Kem, OpModeR, OpModeS, Serializable as _};
-use rand::TryRng as _;
 use rustbalance_types::redact::REDACTED;
 use zeroize::Zeroizing;
 
@@ -73,7 +71,7 @@ pub struct ReceiverKey {
 impl ReceiverKey {
     /// A new key from the kernel's random numbers.
     pub fn generate() -> ReceiverKey {
-        let (secret, public) = X25519HkdfSha256::gen_keypair(&mut KernelRng);
+        let (secret, public) = X25519HkdfSha256::gen_keypair();
         ReceiverKey { secret, public: public.to_bytes().into() }
     }
 
@@ -135,43 +133,14 @@ pub fn seal(
 ) -> Result<Vec<u8>, TransferError> {
     let invalid_key = |_| TransferError::Key;
     let to = <X25519HkdfSha256 as Kem>::PublicKey::from_bytes(to).map_err(invalid_key)?;
-    let (encapsulated, ciphertext) =
-        hpke::single_shot_seal::<ChaCha20Poly1305, HkdfSha256, X25519HkdfSha256, _>(
-            &OpModeS::Base,
-            &to,
-            &purpose.info(),
-            contents,
-            &[],
-            &mut KernelRng,
-        )
-        .map_err(invalid_key)?;
+    let (encapsulated, ciphertext) = hpke::single_shot_seal::<
+        ChaCha20Poly1305,
+        HkdfSha256,
+        X25519HkdfSha256,
+    >(&OpModeS::Base, &to, &purpose.info(), contents, &[])
+    .map_err(invalid_key)?;
     Ok([&encapsulated.to_bytes()[..], &ciphertext].concat())
 }
-
-/// The kernel's random numbers, in the form that `hpke` takes.
-struct KernelRng;
-
-impl RngCore for KernelRng {
-    fn next_u32(&mut self) -> u32 {
-        impls::next_u32_via_fill(self)
-    }
-
-    fn next_u64(&mut self) -> u64 {
-        impls::next_u64_via_fill(self)
-    }
-
-    fn fill_bytes(&mut self, bytes: &mut [u8]) {
-        let filled = rand::rngs::SysRng.try_fill_bytes(bytes);
-        filled.expect("the kernel's random numbers do not fail after boot");
-    }
-
-    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), RngError> {
-        self.fill_bytes(bytes);
-        Ok(())
-    }
-}
-
-impl CryptoRng for KernelRng {}
 
 #[cfg(test)]
 mod tests {
