@@ -254,13 +254,5 @@ pub fn format_seconds(seconds: u64) -> String {
 
 /// Formats a number of bytes with a decimal prefix: `2.5 MB`.
 pub fn format_bytes(bytes: u64) -> String {
-    const UNITS: [&str; 6] = ["B", "kB", "MB", "GB", "TB", "PB"];
-    let mut amount = bytes as f64;
-    let mut unit = 0;
-    while amount >= 999.95 && unit + 1 < UNITS.len() {
-        amount /= 1000.0;
-        unit += 1;
-    }
-    let decimals = unit.min(1);
-    format!("{amount:.decimals$} {}", UNITS[unit])
+    bytesize::ByteSize(bytes).display().si().to_string()
 }
