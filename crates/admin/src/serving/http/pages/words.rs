@@ -140,7 +140,7 @@ mod tests {
         assert_eq!([0, 999, 1000, 1_234_567].map(count), ["0", "999", "1,000", "1,234,567"]);
         let sizes = [0, 999, 1000, 999_949, 999_950, 12_345_678, u64::MAX].map(bytes);
         let plain = sizes.map(|size| size.replace('\u{a0}', " "));
-        let expected = ["0 B", "999 B", "1.0 kB", "999.9 kB", "1.0 MB", "12.3 MB", "18446.7 PB"];
+        let expected = ["0 B", "999 B", "1.0 kB", "999.9 kB", "1.0 MB", "12.3 MB", "18.4 EB"];
         assert_eq!(plain, expected);
         assert_eq!(plural(1, "stream"), "1\u{a0}stream");
         assert_eq!(plural(0, "stream"), "0\u{a0}streams");
