@@ -9,9 +9,9 @@ use std::process::ExitCode;
 use clap::Args;
 use rustbalance_config::{ConfigError, FullConfig, Overrides, explain, with_overrides, workload};
 use rustbalance_host::sizing::chosen_instances;
-use rustbalance_node::capacity;
+use rustbalance_node::preflight::state_files::FileProblems;
 use rustbalance_node::preflight::{self, Lasts, StartProblem, existing_keys};
-use rustbalance_node::state_files::FileProblems;
+use rustbalance_node::resources::capacity;
 use rustbalance_vault::unlock::{Found, Unlocker};
 
 use crate::args::{EXIT_CONFIG, EXIT_FAILED, EXIT_USAGE};

@@ -10,7 +10,7 @@ use rustbalance_admin::{AdminError, AdminErrorKind};
 use rustbalance_onion::publish::revision::RevisionError;
 use rustbalance_types::sync::Mutex;
 
-use crate::command::ChangeKind;
+use crate::run_command::ChangeKind;
 
 /// Why the set of services was not changed.
 #[derive(Debug, thiserror::Error)]

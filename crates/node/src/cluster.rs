@@ -53,8 +53,8 @@ use crate::keys::receiving::ReceivingService;
 use crate::keys::transfer::KeyTransfer;
 use crate::keys::vault::Vault;
 use crate::limits;
-use crate::listeners::Listeners;
-use crate::registry::{ServiceRegistry, ServiceShared, is_cluster_wide};
+use crate::services::registry::{ServiceRegistry, ServiceShared, is_cluster_wide};
+use crate::traffic::listeners::Listeners;
 
 mod commands;
 mod differences;

@@ -7,6 +7,7 @@
 
 mod descriptors;
 mod probes;
+pub(crate) mod reload_queue;
 mod services;
 #[cfg(feature = "cluster")]
 mod tickets;
@@ -27,14 +28,15 @@ use rustbalance_types::clock::rfc3339;
 use rustbalance_types::log_book::{Entry, LevelRefused};
 
 use self::probes::ProbeQueue;
-use crate::command::ChangeKind;
+use crate::commands::reload_queue::{ReloadQueue, request_reload};
 use crate::keys::vault::on_own_thread;
 use crate::lifecycle::context::ProcessContext;
 use crate::lifecycle::upgrade::{OldProcess, send_clients};
-use crate::reload_queue::{ReloadQueue, request_reload};
+use crate::run_command::ChangeKind;
+use crate::services::clients;
 use crate::status::full_status;
+use crate::traffic::circuits;
 use crate::wiring::Components;
-use crate::{circuits, clients};
 
 /// Carries out the commands to this process.
 pub(crate) struct CommandRunner {

@@ -18,10 +18,11 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use crate::command::ChangeKind;
 use crate::keys::vault::on_own_thread;
-use crate::registry::ServiceShared;
-use crate::{clients, link_ports, outages};
+use crate::network::{link_ports, outages};
+use crate::run_command::ChangeKind;
+use crate::services::clients;
+use crate::services::registry::ServiceShared;
 use futures::FutureExt as _;
 use futures::future::{LocalBoxFuture, maybe_done};
 use rustbalance_runtime::{self as runtime, CoreId, Driver, pinning};
@@ -34,6 +35,7 @@ use self::controlled_process::ControlledProcess;
 use self::services::{ServiceRunner, fetch_remotes};
 use crate::admin_handler::AdminHandler;
 use crate::commands::CommandRunner;
+use crate::commands::reload_queue::ReloadQueue;
 use crate::lifecycle::context::ProcessContext;
 use crate::lifecycle::machine::LifecycleMachine;
 use crate::lifecycle::start;
@@ -41,7 +43,6 @@ use crate::lifecycle::steps::StartStep;
 use crate::lifecycle::upgrade::{Predecessor, TakeOver};
 use crate::limits;
 use crate::progress;
-use crate::reload_queue::ReloadQueue;
 use crate::wiring::Components;
 
 /// Everything that the control thread owns.

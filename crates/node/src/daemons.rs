@@ -34,9 +34,9 @@ use rustbalance_types::bounded_file::read_text;
 use tokio::sync::watch;
 
 use self::known_daemons::KnownDaemons;
-use crate::command::RunCommand;
 use crate::limits::{self, CONFIG_FILE_BYTES_MAX};
-use crate::registry::{ServiceRegistry, ServiceShared, daemon_config};
+use crate::run_command::RunCommand;
+use crate::services::registry::{ServiceRegistry, ServiceShared, daemon_config};
 
 /// How often each daemon's list of services is compared with the registry.
 const REGISTRY_POLL: Duration = Duration::from_secs(1);

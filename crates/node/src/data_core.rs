@@ -7,6 +7,8 @@
 //! Circuits are built through a Tor stack. The core either runs a stack of its own, or uses the
 //! stack of another core.
 
+pub(crate) mod data_cores;
+
 use std::collections::BTreeSet;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -14,14 +16,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use crate::command::RunCommand;
 use crate::cores::Cores;
 #[cfg(feature = "fault-injection")]
 use crate::fault::inject_into_data_core;
 use crate::list_tasks::for_each;
-use crate::listeners::Listeners;
-use crate::registry::{ServiceRegistry, ServiceShared};
-use crate::stacks::Stacks;
+use crate::network::stacks::Stacks;
+use crate::run_command::RunCommand;
+use crate::services::registry::{ServiceRegistry, ServiceShared};
+use crate::traffic::listeners::Listeners;
 use rustbalance_link::LinkRecord;
 use rustbalance_onion::instance_table::LocalInstance;
 use rustbalance_onion::{

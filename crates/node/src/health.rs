@@ -1,5 +1,6 @@
 //! Moves a service's work away from the instances that cannot serve, as long as others can. The
-//! control core runs [`watch`] for each service, which checks [`crate::serving`] each second.
+//! control core runs [`watch`] for each service, which checks [`crate::health::serving`] each
+//! second.
 //!
 //! * *Clients* go to another core or node at the first check that finds a fault.
 //! * An instance's share of the introduction points in the descriptors moves when the fault has
@@ -17,6 +18,9 @@
 //! another machine serves every port. If all instances that have points would give up their share,
 //! all keep it.
 
+pub mod recent;
+pub mod serving;
+
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -31,10 +35,10 @@ use rustbalance_types::overload::Overload;
 use rustbalance_types::role::Role;
 use tokio::sync::watch;
 
-use crate::command::RunCommand;
+use crate::health::serving::StackFaults;
 use crate::limits;
-use crate::registry::ServiceShared;
-use crate::serving::{self, StackFaults};
+use crate::run_command::RunCommand;
+use crate::services::registry::ServiceShared;
 
 /// The reason shown for an instance whose guards are unreachable, silent, or refuse circuits.
 const REFUSED: &str = "no guard of its Tor stack builds circuits";
@@ -313,7 +317,7 @@ mod tests {
         reasons_to_give_up, sync_instances,
     };
     use crate::limits;
-    use crate::registry::testing::{registry, service};
+    use crate::services::registry::testing::{registry, service};
 
     #[test]
     fn what_is_wrong_for_a_moment_is_not_reported() {

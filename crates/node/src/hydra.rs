@@ -33,7 +33,7 @@ use crate::change_lock::ChangeLock;
 use crate::cores::Cores;
 use crate::health::sync_instances;
 use crate::limits;
-use crate::registry::{ServiceRegistry, ServiceShared};
+use crate::services::registry::{ServiceRegistry, ServiceShared};
 
 /// Detects floods and swaps instances, for all services.
 pub struct Hydra {

@@ -10,6 +10,7 @@
 //! | [`receiving`] | describes a configured service that waits for keys from another node |
 //! | `transfer` | gives keys to other nodes, and starts services whose keys arrive |
 
+pub(crate) mod provided_keys;
 pub mod receiving;
 pub mod stored_credentials;
 #[cfg(feature = "cluster")]

@@ -18,20 +18,20 @@ use rustbalance_vault::MasterKey;
 use rustbalance_vault::unlock::Unlocker;
 use tokio::sync::mpsc;
 
-use crate::capacity;
+use crate::commands::reload_queue::{ReloadQueue, ReloadRequest};
 use crate::error::{Error, ErrorKind};
+use crate::keys::provided_keys::provide_keys;
 use crate::keys::vault::SealedKeysContext;
 use crate::lifecycle::start::{self, ProgramInputs, start_error};
 use crate::lifecycle::upgrade;
 use crate::lifecycle::wanted_services::wanted_services;
 use crate::notice::Notice;
+use crate::preflight::state_files::full_disk_warning;
 use crate::preflight::{self, CheckedInputs, StartKind};
-use crate::provided_keys::provide_keys;
-use crate::reload_queue::{ReloadQueue, ReloadRequest};
 use crate::resources::Resources;
+use crate::resources::capacity;
 use crate::running::Running;
-use crate::state_files::full_disk_warning;
-use crate::test_client::TestClient;
+use crate::running::test_client::TestClient;
 
 /// Starts the services of a configuration.
 ///

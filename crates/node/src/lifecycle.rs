@@ -33,7 +33,7 @@ pub(crate) mod upgrade;
 pub(crate) mod wanted_services;
 
 use crate::change_lock::ChangeLock;
-use crate::command::RunCommand;
+use crate::run_command::RunCommand;
 use rustbalance_admin::{AdminError, AdminErrorKind};
 use tokio::sync::watch;
 

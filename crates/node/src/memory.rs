@@ -35,8 +35,8 @@ use rustbalance_vault::scrypt_memory;
 
 use crate::cores::Cores;
 use crate::limits;
-use crate::listeners::Listeners;
-use crate::registry::ServiceRegistry;
+use crate::services::registry::ServiceRegistry;
+use crate::traffic::listeners::Listeners;
 
 /// The memory limit of the process, and a way to release cached memory.
 #[derive(Clone, Copy, Debug, Default)]

@@ -15,8 +15,8 @@ use crate::change_lock::ChangeLock;
 use crate::hydra::Hydra;
 use crate::keys::receiving::ReceivingService;
 use crate::keys::vault::Vault;
-use crate::listeners::Listeners;
-use crate::registry::{ServiceRegistry, ServiceShared};
+use crate::services::registry::{ServiceRegistry, ServiceShared};
+use crate::traffic::listeners::Listeners;
 
 /// A stub for the cluster component: every method does nothing, or refuses.
 pub struct Cluster;

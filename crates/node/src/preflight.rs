@@ -20,14 +20,16 @@ pub(crate) mod admin_sockets;
 #[path = "preflight/no_admin_sockets.rs"]
 pub(crate) mod admin_sockets;
 mod route;
+pub mod state_files;
 
 use std::collections::HashMap;
 use std::io;
 use std::path::Path;
 
 use crate::keys::vault::{address_file, address_of, source};
-use crate::registry::revisions_file;
-use crate::{clients, cluster, daemons, served};
+use crate::services::registry::revisions_file;
+use crate::services::{clients, served};
+use crate::{cluster, daemons};
 use rustbalance_config::{
     CircuitEngine, FullConfig, ServiceConfig, password_problems, trust_group, workload,
 };
@@ -47,8 +49,8 @@ use rustbalance_vault::{KeyError, Protection, memory};
 pub use self::route::route_warning;
 use crate::control_socket;
 use crate::error::{Cause, Error, ErrorKind};
-use crate::handlers::missing_handlers;
-use crate::state_files::{FileProblems, full_disk_warning, is_disk_full};
+use crate::preflight::state_files::{FileProblems, full_disk_warning, is_disk_full};
+use crate::services::handlers::missing_handlers;
 
 /// How long a problem lasts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,5 +1,7 @@
 //! [`Resources`]: what a configuration comes to on this machine. A start chooses them once.
 
+pub mod capacity;
+
 use rustbalance_config::{FullConfig, workload};
 use rustbalance_host::cpus::Plan;
 use rustbalance_host::sizing::{self, TurboOptions};
@@ -9,7 +11,7 @@ use rustbalance_tor::ArtiSettings;
 
 use crate::daemons::DaemonOptions;
 use crate::error::Error;
-use crate::{capacity, limits};
+use crate::limits;
 
 /// The CPUs, the I/O driver, the memory and the Tor stacks with which a process has started.
 pub(crate) struct Resources {

@@ -4,14 +4,15 @@ pub mod binary;
 mod clients;
 mod cluster;
 mod keys;
+pub(crate) mod test_client;
 
 use std::fmt;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use crate::admission;
-use crate::circuits;
+use crate::traffic::admission;
+use crate::traffic::circuits;
 use rustbalance_admin::traffic::AdmissionRequest;
 use rustbalance_admin::{AdminCommand, Responder, TurboCommand};
 use rustbalance_config::{FullConfig, restart};
@@ -22,7 +23,7 @@ use rustbalance_types::stream::CircuitId;
 use rustbalance_types::sync::Mutex;
 use tokio::sync::watch;
 
-use crate::added::{AddedService, NewService};
+use crate::commands::reload_queue::ReloadQueue;
 use crate::control_core::ControlCore;
 use crate::control_core::calls::{self, CallSender};
 use crate::error::Error;
@@ -36,7 +37,7 @@ use crate::lifecycle::upgrade::Predecessor;
 use crate::limits;
 use crate::notice::Notice;
 use crate::progress::Progress;
-use crate::reload_queue::ReloadQueue;
+use crate::services::added::{AddedService, NewService};
 use crate::status::full_status;
 use crate::wiring::Components;
 

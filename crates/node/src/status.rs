@@ -10,11 +10,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::admission;
-use crate::bootstrap::Bootstrap;
 use crate::cores::Cores;
-use crate::registry::ServiceShared;
-use crate::stacks::Stacks;
+use crate::network::bootstrap::Bootstrap;
+use crate::network::stacks::Stacks;
+use crate::services::registry::ServiceShared;
+use crate::traffic::admission;
 use rustbalance_link::group::SpawnKind;
 use rustbalance_link::trusted_time::{self, ClockError};
 use rustbalance_onion::service::clients::auth_lines;

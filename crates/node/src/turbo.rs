@@ -32,11 +32,11 @@ use rustbalance_types::stage::Stage;
 use tokio::sync::watch;
 
 use crate::change_lock::ChangeLock;
-use crate::command::RunCommand;
 use crate::cores::Cores;
 use crate::daemons::Daemons;
 use crate::limits;
-use crate::registry::{ServiceRegistry, ServiceShared};
+use crate::run_command::RunCommand;
+use crate::services::registry::{ServiceRegistry, ServiceShared};
 
 /// The threads that carry the in-process instances.
 pub trait InstanceThreads: Send + Sync {

@@ -28,29 +28,29 @@
 
 use std::sync::Arc;
 
-use crate::bootstrap::Bootstrap;
 use crate::change_lock::ChangeLock;
 use crate::cluster::Cluster;
-use crate::command::RunCommand;
 use crate::cores::Cores;
 use crate::daemons::Daemons;
-use crate::hostname_files::HostnameFiles;
+use crate::health::recent::RecentCounts;
 use crate::hydra::Hydra;
 use crate::keys::vault::Vault;
-use crate::listeners::Listeners;
 use crate::memory::Memory;
-use crate::recent::RecentCounts;
-use crate::registry::ServiceRegistry;
-use crate::stacks::Stacks;
+use crate::network::bootstrap::Bootstrap;
+use crate::network::stacks::Stacks;
+use crate::run_command::RunCommand;
+use crate::services::hostname_files::HostnameFiles;
+use crate::services::registry::ServiceRegistry;
+use crate::traffic::listeners::Listeners;
 use crate::turbo::Turbo;
 use rustbalance_config::FullConfig;
 use rustbalance_onion::Instances;
 use rustbalance_torcontrol::ControlEvent;
 use tokio::sync::{broadcast, watch};
 
-use crate::added::AddedServices;
-use crate::data_cores::DataCores;
+use crate::data_core::data_cores::DataCores;
 use crate::events::EventSource;
+use crate::services::added::AddedServices;
 
 #[derive(Clone)]
 pub(crate) struct Components {

@@ -1,4 +1,4 @@
-//! Decides whether a new client gets through to one service. `rustbalance_node::serving`
+//! Decides whether a new client gets through to one service. `rustbalance_node::health::serving`
 //! reports the current faults to a [`ServingState`], and other components query that state:
 //!
 //! ```text

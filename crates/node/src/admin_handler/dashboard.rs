@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::command::RunCommand;
+use crate::run_command::RunCommand;
 use rustbalance_admin::http;
 use rustbalance_admin::http::token::Token;
 use rustbalance_config::DASHBOARD_SOCKET;

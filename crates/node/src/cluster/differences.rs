@@ -11,7 +11,7 @@ use rustbalance_cluster::node::Node;
 use rustbalance_cluster::protocol::{ServicePorts, Unable};
 
 use super::local_node::LocalNode;
-use crate::registry::ServiceShared;
+use crate::services::registry::ServiceShared;
 
 /// A range of ports, by its first and last port.
 type PortRange = (u16, u16);

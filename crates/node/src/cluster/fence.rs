@@ -18,7 +18,7 @@ use rustbalance_status::ServingStep;
 use rustbalance_types::secret::SecretText;
 
 use super::local_node::LocalNode;
-use crate::registry::ServiceShared;
+use crate::services::registry::ServiceShared;
 
 /// Why a side that cannot serve publishes nothing.
 const UNABLE_SIDE: &str =

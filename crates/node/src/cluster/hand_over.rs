@@ -13,7 +13,7 @@ use rustbalance_runtime as runtime;
 
 use super::Cluster;
 use super::local_node::{LocalNode, POLL};
-use crate::registry::ServiceShared;
+use crate::services::registry::ServiceShared;
 
 impl Cluster {
     /// Whether each service of this node has another node that serves every port.

@@ -23,7 +23,7 @@ use rustbalance_types::clock;
 
 use super::local_node::LocalNode;
 use super::{protections, selection};
-use crate::registry::ServiceShared;
+use crate::services::registry::ServiceShared;
 
 /// The other nodes that are instances of one service, by member ID.
 pub(super) type PeerNodes = BTreeMap<MemberId, PeerNode>;

@@ -8,7 +8,7 @@ use rustbalance_cluster::command::Name32;
 use rustbalance_types::clock;
 use rustbalance_vault::ServiceKeys;
 
-use crate::registry::ServiceShared;
+use crate::services::registry::ServiceShared;
 
 /// The machines that may have the keys of each service's current points.
 pub(super) struct PointRecipients {

@@ -16,7 +16,7 @@ use rustbalance_onion::instance_table::ClusterTerms;
 
 use super::local_node::LocalNode;
 use super::report::{offered_points, own_protections};
-use crate::registry::ServiceShared;
+use crate::services::registry::ServiceShared;
 
 /// The protections that a member has reported for a service.
 pub(super) fn of_member(node: &Node, id: MemberId, service: &ServiceShared) -> Option<Protections> {

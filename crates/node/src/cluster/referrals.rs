@@ -6,7 +6,7 @@ use rustbalance_onion::Service;
 
 use super::local_node::LocalNode;
 use crate::limits::REFERRALS_AT_ONCE;
-use crate::registry::ServiceShared;
+use crate::services::registry::ServiceShared;
 
 /// On drop, takes back the clients that still wait for another node.
 struct ReferralGuard<'a>(&'a Service);

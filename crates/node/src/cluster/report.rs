@@ -18,9 +18,10 @@ use rustbalance_types::clock;
 
 use super::local_node::LocalNode;
 use super::{selection, shared_points, status};
+use crate::health::serving;
 use crate::hydra::Hydra;
-use crate::registry::ServiceShared;
-use crate::{limits, serving};
+use crate::limits;
+use crate::services::registry::ServiceShared;
 
 impl LocalNode {
     /// Update what `node` reports about the cluster-wide `services`.

@@ -26,7 +26,7 @@ use rustbalance_types::role::Role;
 
 use super::local_node::{LocalNode, POLL};
 use crate::limits;
-use crate::registry::ServiceShared;
+use crate::services::registry::ServiceShared;
 
 /// Whether a member is selected.
 pub(super) fn is_selected(state: &State, id: MemberId) -> bool {

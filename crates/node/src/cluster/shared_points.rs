@@ -25,7 +25,7 @@ use super::local_node::{LocalNode, POLL};
 use super::point_recipients::is_locked;
 use super::report::why_unable_to_publish;
 use crate::limits;
-use crate::registry::ServiceShared;
+use crate::services::registry::ServiceShared;
 
 // An owner that lives leaves a relay at which it has lost points before they were steady.
 const _: () = assert!(limits::CLOSING_REPEAT_SECONDS > limits::POINT_STEADY_SECONDS);

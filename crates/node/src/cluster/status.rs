@@ -26,7 +26,7 @@ use rustbalance_vault::ServiceKeys;
 
 use super::local_node::LocalNode;
 use super::selection;
-use crate::registry::ServiceShared;
+use crate::services::registry::ServiceShared;
 
 /// Returns the name of the node that the cluster has chosen to publish descriptors. Returns `None`
 /// if there is no such node, if that node lacks the keys to sign for any service, or if there is no

@@ -8,7 +8,7 @@ use rustbalance_status::Engine;
 use rustbalance_status::hsdirs::{PublishedDescriptor, PublishedStatus, VerifiedStatus};
 
 use crate::limits;
-use crate::registry::{ServiceRegistry, ServiceShared};
+use crate::services::registry::{ServiceRegistry, ServiceShared};
 use crate::status::descriptor;
 
 /// The published descriptors, with the result of the upload to each HSDir.

@@ -4,7 +4,7 @@ use rustbalance_admin::{AddRequest, AdminError, ListedService};
 use rustbalance_vault::client_keys::ClientKey;
 use rustbalance_vault::control_port;
 
-use crate::added::{AddedService, AddedServices, NewService};
+use crate::services::added::{AddedService, AddedServices, NewService};
 
 /// Adds a service. Blocks.
 pub(super) fn add(added: &AddedServices, request: AddRequest) -> Result<ListedService, AdminError> {

@@ -7,8 +7,9 @@ use rustbalance_admin::{
 };
 
 use super::CommandRunner;
+use crate::limits;
+use crate::traffic::{admission, backends, circuits};
 use crate::wiring::Components;
-use crate::{admission, backends, circuits, limits};
 
 impl CommandRunner {
     /// Gives a command to the backends of both processes; returns their number in this process.

@@ -14,7 +14,7 @@ use rustbalance_proxy::config::{BackendAddress, OverLimit};
 use rustbalance_proxy::limits::RESOLVE_STEADY_SECONDS_MAX;
 use rustbalance_torcontrol::{OnionRequest, OnionTarget};
 
-use crate::added::NewService;
+use crate::services::added::NewService;
 
 /// Build the service for `ADD_ONION`. The arguments are translated as `import torrc` translates the
 /// corresponding tor options.
@@ -101,7 +101,7 @@ mod tests {
     use rustbalance_vault::client_keys::ClientKey;
 
     use super::new_service;
-    use crate::added::NewService;
+    use crate::services::added::NewService;
 
     fn assert_becomes(request: OnionRequest, defaults: &AddOnionDefaults, table: &str) {
         let expected = NewService::from_table(table.parse().expect("the text is TOML"));

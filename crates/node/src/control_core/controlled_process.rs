@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use crate::command::ChangeKind;
+use crate::run_command::ChangeKind;
 use rustbalance_admin::{AdminCommand, AdminError, AdminErrorKind, Administered};
 use rustbalance_torcontrol::{
     AddOnionError, AddedOnion, ControlEvent, Controlled, ListedOnion, NetworkState, OnionRequest,

@@ -6,10 +6,10 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use crate::command::RunCommand;
 use crate::health;
 use crate::keys::vault::renewal;
-use crate::registry::{ControlPart, ServiceShared};
+use crate::run_command::RunCommand;
+use crate::services::registry::{ControlPart, ServiceShared};
 use rustbalance_onion::Publisher;
 use rustbalance_onion::PublisherOptions;
 use rustbalance_onion::external::remote;
@@ -149,7 +149,7 @@ impl ServiceRunner<'_> {
         service.service.table.close_circuits();
         service.advance_to(RunCommand::Stop);
         if service.is_added {
-            crate::added::files::erase(&service.directory);
+            crate::services::added::files::erase(&service.directory);
         }
         self.components.registry.remove(service);
         if is_replaced {

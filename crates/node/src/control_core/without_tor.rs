@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use rustbalance_status::ServiceState;
 
-use crate::command::RunCommand;
-use crate::registry::{ServiceRegistry, ServiceShared};
+use crate::run_command::RunCommand;
+use crate::services::registry::{ServiceRegistry, ServiceShared};
 
 use crate::wiring::Components;
 
@@ -29,7 +29,7 @@ async fn run_service(service: Arc<ServiceShared>, registry: &ServiceRegistry) {
     service.wait_until(RunCommand::Drain).await;
     service.advance_to(RunCommand::Stop);
     if service.is_added {
-        crate::added::files::erase(&service.directory);
+        crate::services::added::files::erase(&service.directory);
     }
     registry.remove(&service);
 }

@@ -42,12 +42,12 @@ use zeroize::Zeroizing;
 pub(crate) use self::error::NotTaken;
 use self::files::store;
 use crate::change_lock::ChangeLock;
-use crate::command::ChangeKind;
 use crate::keys::receiving::ReceivingService;
 use crate::keys::vault::{Vault, VaultError, VaultObserver};
 use crate::limits::{CLUSTER_CREDENTIALS_PERIODS, CLUSTER_RENEWAL_PERIODS};
-use crate::listeners::Listeners;
-use crate::registry::{ServiceRegistry, ServiceShared};
+use crate::run_command::ChangeKind;
+use crate::services::registry::{ServiceRegistry, ServiceShared};
+use crate::traffic::listeners::Listeners;
 
 /// How long a request for keys waits for this node's first Tor directory.
 const DIRECTORY_WAIT: Duration = Duration::from_secs(15);
@@ -272,7 +272,8 @@ impl LocalKeys for KeyTransfer {
         } else {
             StoredKeys::None
         };
-        let is_stored = !self.vault.has_files_left() && crate::clients::are_stored(&self.registry);
+        let is_stored =
+            !self.vault.has_files_left() && crate::services::clients::are_stored(&self.registry);
         DiskReport { keys, write: if is_stored { WriteState::Stored } else { WriteState::Failed } }
     }
 

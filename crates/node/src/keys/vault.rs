@@ -46,7 +46,7 @@ use self::room::with_room_check;
 use crate::change_lock::ChangeLock;
 use crate::keys::stored_credentials;
 use crate::limits::UNLOCK_TRIES_A_MINUTE;
-use crate::registry::{ServiceRegistry, ServiceShared};
+use crate::services::registry::{ServiceRegistry, ServiceShared};
 
 /// Why nothing was locked, opened or wiped.
 #[derive(Debug, thiserror::Error)]

@@ -16,7 +16,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::command::RunCommand;
+use crate::run_command::RunCommand;
 use rustbalance_onion::service::eviction;
 use rustbalance_proxy::IdleLimit;
 use rustbalance_types::clock;

@@ -13,7 +13,7 @@
 //! | [`DrainStep`] | how far it has ended | `drain_step_ended` |
 
 use crate::change_lock::ChangeError;
-use crate::command::{ChangeKind, RunCommand};
+use crate::run_command::{ChangeKind, RunCommand};
 
 use super::steps::{
     DrainAction, DrainFacts, DrainStep, HandOverAction, HandOverEvent, HandOverStage, OfferFacts,

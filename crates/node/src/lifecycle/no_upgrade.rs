@@ -4,14 +4,14 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use crate::registry::ServiceRegistry;
+use crate::services::registry::ServiceRegistry;
 use rustbalance_admin::Revocation;
 use rustbalance_config::FullConfig;
 use rustbalance_proxy::handler::Handlers;
 use rustbalance_tor::ArtiSettings;
 
 use super::context::ProcessContext;
-use crate::added::CheckedService;
+use crate::services::added::CheckedService;
 
 pub(crate) type Predecessor = Infallible;
 

@@ -15,8 +15,8 @@ use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::command::RunCommand;
 use crate::keys::vault::on_own_thread;
+use crate::run_command::RunCommand;
 use rustbalance_runtime::fd_passing;
 use rustbalance_types::sync::Mutex;
 use tokio::sync::{mpsc, watch};

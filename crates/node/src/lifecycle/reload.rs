@@ -13,9 +13,9 @@ mod withdrawn_clients;
 use std::sync::Arc;
 
 use crate::change_lock::{ChangeError, ChangeLock};
-use crate::command::{ChangeKind, RunCommand};
 use crate::keys::vault::{SealedKeysContext, VaultError};
-use crate::registry::{
+use crate::run_command::{ChangeKind, RunCommand};
+use crate::services::registry::{
     KeyedService, ServiceRegistry, ServiceShared, needs_new_generation, reconfigure,
 };
 use rustbalance_config::{FullConfig, restart, workload};
@@ -231,8 +231,8 @@ mod tests {
     use std::sync::Arc;
 
     use crate::daemons::{DaemonOptions, Daemons};
-    use crate::listeners::Listeners;
-    use crate::registry::testing::{keys, registry, service, settings};
+    use crate::services::registry::testing::{keys, registry, service, settings};
+    use crate::traffic::listeners::Listeners;
     use rustbalance_config::ServiceConfig;
     use rustbalance_proxy::config::{BackendAddress, ListenConfig, PortConfig, PortTarget};
     use rustbalance_proxy::passed::PassedSockets;

@@ -36,7 +36,7 @@ use rustbalance_vault::control_port;
 pub(crate) use self::hand_over::HandOverHandler;
 pub(crate) use self::revocations::send_clients;
 pub(crate) use self::take_over::TakeOver;
-use crate::added::{CheckedService, ServiceDefinition};
+use crate::services::added::{CheckedService, ServiceDefinition};
 
 /// Finds the process that listens on this configuration's admin socket, and gets its offer. The old
 /// process shares its links only if this process, with the settings `arti` and so many `stacks`,

@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use crate::keys::receiving::ReceivingService;
 use crate::keys::vault::SealedKeysContext;
-use crate::served;
+use crate::services::served;
 use rustbalance_config::{DASHBOARD_SERVICE, FullConfig, ServiceConfig};
 use rustbalance_vault::unlock::Found;
 use rustbalance_vault::{FileProtection, MasterKey};
 
 use crate::error::{Error, ErrorKind};
 use crate::notice::Notice;
-use crate::registry::KeyedService;
+use crate::services::registry::KeyedService;
 
 /// The services that a start or a reload asks for.
 pub(crate) struct WantedServices {

@@ -8,7 +8,7 @@ use rustbalance_vault::sealed::Passphrase;
 
 use super::Running;
 use crate::error::{Error, ErrorKind};
-use crate::provided_keys::check_provided_key;
+use crate::keys::provided_keys::check_provided_key;
 
 /// # Keys
 impl Running {

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use crate::registry::ServiceShared;
+use crate::services::registry::ServiceShared;
 use rustbalance_link::group::SpawnKind;
 use rustbalance_onion::instance_table::LocalInstance;
 use rustbalance_onion::status::ExternalState;

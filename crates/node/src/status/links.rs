@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
-use crate::stacks::Stacks;
+use crate::network::stacks::Stacks;
 use rustbalance_link::LinkRecord;
 use rustbalance_status::{FullStatus, LinkStatus};
 

@@ -6,9 +6,9 @@ use std::cmp::Reverse;
 
 use rustbalance_status::{FullStatus, ServingLevel, ServingStatus, ServingStep};
 
-use crate::registry::ServiceShared;
-use crate::serving;
-use crate::stacks::Stacks;
+use crate::health::serving;
+use crate::network::stacks::Stacks;
+use crate::services::registry::ServiceShared;
 
 use crate::wiring::Components;
 

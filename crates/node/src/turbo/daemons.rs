@@ -17,8 +17,8 @@ use rustbalance_types::repeats::Repeats;
 use super::{Turbo, is_out_of_descriptors};
 use crate::daemons::make_directories;
 use crate::limits;
-use crate::listeners::Listeners;
-use crate::registry::daemon_config;
+use crate::services::registry::daemon_config;
+use crate::traffic::listeners::Listeners;
 
 /// The state of a leaving daemon.
 struct Leaving {

@@ -1,5 +1,5 @@
 //! Detects two kinds of outage: no link to a relay is open, or all circuits to clients fail.
-//! `node::outages` polls the detector and reports what it finds. Outages matter because an
+//! `node::network::outages` polls the detector and reports what it finds. Outages matter because an
 //! attacker who can cut off a machine or a guard can watch whether the service goes down with it.
 
 use std::time::{Duration, Instant};

@@ -17,8 +17,8 @@ use super::error::NotTaken;
 use super::{GrantTerms, KeyTransfer, ReceivingService, Vault};
 use crate::change_lock::{ChangeError, ChangeLock};
 use crate::daemons::{DaemonOptions, Daemons};
-use crate::listeners::Listeners;
-use crate::registry::testing::registry;
+use crate::services::registry::testing::registry;
+use crate::traffic::listeners::Listeners;
 
 /// The keys of a process whose service `shop` is to come.
 fn keys(directory: &Path) -> KeyTransfer {

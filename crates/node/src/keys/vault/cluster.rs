@@ -9,7 +9,7 @@ use rustbalance_vault::OnionAddress;
 use rustbalance_vault::unlock::KeySource;
 
 use super::{Vault, VaultError, save_address};
-use crate::registry::ServiceShared;
+use crate::services::registry::ServiceShared;
 
 impl Vault {
     /// The file of a service's keys, if it exists.

@@ -11,7 +11,7 @@ use rustbalance_vault::unlock::{Found, KeySource, Unlocker, is_in_memory};
 
 use super::Vault;
 use crate::keys::stored_credentials;
-use crate::registry::ServiceShared;
+use crate::services::registry::ServiceShared;
 
 /// The result of reading a service's key files. They are read again only when one has changed.
 pub(super) struct InspectedFiles {

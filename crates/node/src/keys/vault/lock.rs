@@ -8,8 +8,8 @@ use rustbalance_types::clock;
 use rustbalance_vault::{Locked, ServiceKeys};
 
 use super::{KeyRemoval, Vault, VaultError};
-use crate::command::ChangeKind;
 use crate::keys::stored_credentials;
+use crate::run_command::ChangeKind;
 
 impl Vault {
     /// Drop from memory the keys that come from sealed files. Returns the locked services' names.

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use rustbalance_vault::{KeyError, file};
 
 use super::Vault;
-use crate::command::ChangeKind;
 use crate::keys::stored_credentials;
+use crate::run_command::ChangeKind;
 
 /// The files that commands have still to remove: all stored credentials, and those of `wiped`.
 #[derive(Clone, Default)]

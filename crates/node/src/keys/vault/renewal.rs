@@ -8,7 +8,7 @@ use rustbalance_vault::{ServiceKeys, Window, file};
 
 use super::{Vault, on_own_thread};
 use crate::keys::stored_credentials;
-use crate::registry::ServiceShared;
+use crate::services::registry::ServiceShared;
 
 /// The change that a service's file of credentials needs.
 #[derive(Clone, Copy, PartialEq)]

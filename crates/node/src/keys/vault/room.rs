@@ -7,7 +7,7 @@ use rustbalance_vault::scrypt_memory;
 use rustbalance_vault::unlock::Unlocker;
 
 use crate::memory::free::free_bytes;
-use crate::registry::{ServiceRegistry, ServiceShared};
+use crate::services::registry::{ServiceRegistry, ServiceShared};
 
 /// Has `unlocker` refuse a file for lack of memory while a client is connected. Without clients, or
 /// while a service is locked, it tries as at a start: a refusal could keep a key closed for good.

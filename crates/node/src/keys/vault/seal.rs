@@ -20,10 +20,10 @@ use rustbalance_vault::{FileProtection, KeyError, ServiceKeys, file};
 
 use super::{Vault, save_address};
 use crate::change_lock::ChangeError;
-use crate::command::ChangeKind;
 use crate::limits::CREDENTIALS_FILE_BYTES_MAX;
 use crate::memory::free::free_bytes;
-use crate::registry::ServiceShared;
+use crate::run_command::ChangeKind;
+use crate::services::registry::ServiceShared;
 
 /// Why a service's key file was not sealed.
 #[derive(Debug, thiserror::Error)]

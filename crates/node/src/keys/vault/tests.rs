@@ -15,8 +15,8 @@ use super::{
     VaultError, stored_credentials,
 };
 use crate::change_lock::{ChangeError, ChangeLock};
-use crate::command::ChangeKind;
-use crate::registry::testing::{registry, service, service_with_keys};
+use crate::run_command::ChangeKind;
+use crate::services::registry::testing::{registry, service, service_with_keys};
 
 fn passphrase() -> Passphrase {
     Passphrase::from_bytes(b"right horse").expect("it is a passphrase")

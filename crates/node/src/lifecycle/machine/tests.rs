@@ -6,7 +6,7 @@ mod world;
 use std::collections::BTreeSet;
 
 use crate::change_lock::ChangeError;
-use crate::command::{ChangeKind, RunCommand};
+use crate::run_command::{ChangeKind, RunCommand};
 
 use self::world::World;
 use super::LifecycleMachine;

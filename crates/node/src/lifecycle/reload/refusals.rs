@@ -4,7 +4,7 @@
 use std::path::absolute;
 
 use crate::keys::vault::address_of;
-use crate::registry::ServiceShared;
+use crate::services::registry::ServiceShared;
 use rustbalance_config::{DASHBOARD_SERVICE, FullConfig, ServiceConfig, restart};
 use rustbalance_vault::ServiceKeys;
 use rustbalance_vault::unlock::Found;

@@ -4,8 +4,8 @@
 use std::collections::HashMap;
 use std::path::Path;
 
-use crate::command::ChangeKind;
 use crate::keys::vault::{address_of, source};
+use crate::run_command::ChangeKind;
 use rustbalance_config::FullConfig;
 use rustbalance_vault::unlock::Unlocker;
 

@@ -6,7 +6,7 @@
 //! after the old process has released the state directory. From then on the old process refuses
 //! such commands, and the new process forwards its own.
 
-use crate::admission;
+use crate::traffic::admission;
 use rustbalance_admin::client;
 
 use crate::lifecycle::context::ProcessContext;

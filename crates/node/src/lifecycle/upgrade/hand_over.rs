@@ -7,9 +7,9 @@ use std::io;
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 
-use crate::clients;
-use crate::command::RunCommand;
-use crate::registry::{ServiceRegistry, ServiceShared};
+use crate::run_command::RunCommand;
+use crate::services::clients;
+use crate::services::registry::{ServiceRegistry, ServiceShared};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use rustbalance_admin::revocations::OldProcess;
@@ -26,10 +26,10 @@ use tokio::sync::watch;
 
 use super::links::LentLinks;
 use super::{old_streams, ration, revocations};
-use crate::added::ServiceDefinition;
 use crate::lifecycle::context::ProcessContext;
 use crate::lifecycle::machine::LifecycleMachine;
 use crate::lifecycle::steps::{HandOverAction, HandOverEvent, OfferFacts, OfferRefusal};
+use crate::services::added::ServiceDefinition;
 use crate::wiring::Components;
 
 /// Hands this process's services over to a new process.
@@ -295,8 +295,8 @@ fn is_reloading(registry: &ServiceRegistry) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use crate::command::RunCommand;
-    use crate::registry::testing::{registry, service};
+    use crate::run_command::RunCommand;
+    use crate::services::registry::testing::{registry, service};
     use rustbalance_onion::service::permit::Reason;
 
     use super::is_reloading;

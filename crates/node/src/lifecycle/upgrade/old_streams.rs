@@ -16,9 +16,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use crate::command::RunCommand;
 use crate::keys::vault::{KeyRemoval, OtherKeyHolder};
-use crate::registry::{ServiceRegistry, ServiceShared};
+use crate::run_command::RunCommand;
+use crate::services::registry::{ServiceRegistry, ServiceShared};
 use rustbalance_admin::DrainCommand;
 use rustbalance_admin::revocations::{OldProcess, Unreached};
 use rustbalance_proxy::{ProxySettings, ServiceProxy};

@@ -8,8 +8,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::registry::{ServiceRegistry, ServiceShared};
-use crate::stacks::Stacks;
+use crate::network::stacks::Stacks;
+use crate::services::registry::{ServiceRegistry, ServiceShared};
 use rustbalance_admin::upgrade::HandoverTerms;
 use rustbalance_tor::GuardShare;
 

@@ -9,15 +9,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::registry::ServiceRegistry;
+use crate::services::registry::ServiceRegistry;
 use rustbalance_admin::Revocation;
 use rustbalance_admin::limits::VERDICT_SECONDS_MAX;
 use rustbalance_admin::revocations::{OldProcess, Unreached};
 
 use super::old_streams;
 use crate::lifecycle::context::ProcessContext;
+use crate::limits;
+use crate::traffic::{admission, backends, circuits};
 use crate::wiring::Components;
-use crate::{admission, backends, circuits, limits};
 
 /// In the old process: carries out a command that the new process has forwarded. Returns whether
 /// its address, backend or circuit was found; `None` if it is malformed or out of turn.

@@ -7,7 +7,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::clients;
+use crate::services::clients;
 use futures::future::join_all;
 use rustbalance_admin::DrainCommand;
 use rustbalance_admin::revocations::OldProcess;
@@ -18,11 +18,11 @@ use tokio::time::{sleep, timeout};
 
 use super::links::{self, BorrowedLinks};
 use super::{commands, old_streams, ration, revocations};
-use crate::added::AddedService;
 use crate::lifecycle::context::ProcessContext;
 use crate::lifecycle::machine::LifecycleMachine;
 use crate::lifecycle::steps::{StartAction, StartStep, StepOutcome};
 use crate::limits;
+use crate::services::added::AddedService;
 use crate::wiring::Components;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);

@@ -11,7 +11,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::command::{ChangeKind, RunCommand};
+use crate::run_command::{ChangeKind, RunCommand};
 
 use crate::lifecycle::machine::LifecycleMachine;
 use crate::lifecycle::steps::{

@@ -15,8 +15,8 @@ use rustbalance_tor::stack::native::path_bias_total;
 use rustbalance_types::clock;
 
 use crate::cores::Cores;
-use crate::registry::ServiceRegistry;
-use crate::stacks::Stacks;
+use crate::network::stacks::Stacks;
+use crate::services::registry::ServiceRegistry;
 
 /// Check for outages and path bias once a second, for as long as the future is polled.
 pub async fn watch(registry: &ServiceRegistry, cores: &Cores, stacks: &Stacks) {

@@ -13,8 +13,8 @@ use rustbalance_status::Engine;
 use rustbalance_vault::client_keys::{read_directory, read_private};
 
 use crate::change_lock::ChangeLock;
-use crate::command::ChangeKind;
-use crate::registry::ServiceRegistry;
+use crate::run_command::ChangeKind;
+use crate::services::registry::ServiceRegistry;
 
 /// Checks the files of a service's client authorization: the directory of authorized clients, the
 /// stored list of clients (`ClientList`), and the private keys for remote instances. Returns an

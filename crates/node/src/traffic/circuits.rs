@@ -20,8 +20,8 @@ use rustbalance_types::stream::CircuitId;
 use rustbalance_types::{circuit_number, clock};
 
 use crate::limits;
-use crate::listeners::Listeners;
-use crate::registry::{ServiceRegistry, ServiceShared};
+use crate::services::registry::{ServiceRegistry, ServiceShared};
+use crate::traffic::listeners::Listeners;
 
 /// Returns at most `count` circuits, as `keep_busiest` chooses them. A listener's circuit is
 /// known only if a limit makes the proxy count its streams.

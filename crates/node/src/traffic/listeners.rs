@@ -13,7 +13,7 @@ use rustbalance_proxy::passed::PassedSockets;
 use tokio::sync::watch;
 
 use crate::daemons::Daemons;
-use crate::registry::ServiceRegistry;
+use crate::services::registry::ServiceRegistry;
 
 /// All listeners, as all threads see them.
 pub struct Listeners {

@@ -28,10 +28,10 @@ use rustbalance_types::clock;
 use rustbalance_types::overload::Overload;
 use rustbalance_types::role::Role;
 
-use crate::command::RunCommand;
 use crate::limits::CONSENSUS_GRACE_SECONDS;
-use crate::registry::ServiceShared;
-use crate::stacks::Stacks;
+use crate::network::stacks::Stacks;
+use crate::run_command::RunCommand;
+use crate::services::registry::ServiceShared;
 
 /// The state of the Tor stacks, as the checks read it. The cluster's simulation has a model of it.
 pub trait StackFaults: Sync {

@@ -37,11 +37,11 @@ use rustbalance_types::sync::Mutex;
 use rustbalance_vault::ServiceKeys;
 use tokio::sync::watch;
 
-use crate::command::RunCommand;
 use crate::list_tasks::for_each;
-use crate::onion_clients::OnionClients;
-use crate::served;
-use crate::test_circuits::TestCircuits;
+use crate::run_command::RunCommand;
+use crate::services::onion_clients::OnionClients;
+use crate::services::served;
+use crate::services::test_circuits::TestCircuits;
 
 /// The state that all services share.
 #[derive(Clone, Default)]
@@ -117,7 +117,7 @@ pub struct ServiceShared {
     pub publisher: watch::Sender<PublisherStatus>,
     /// The state of this service on the cluster's other nodes, as input for flood detection.
     pub(crate) peer_state: PeerState,
-    /// Whether a new client gets through. Written by [`crate::serving::check`].
+    /// Whether a new client gets through. Written by [`crate::health::serving::check`].
     pub(crate) serving: Mutex<ServingState>,
     /// The service's configuration, as the start or the last reload has set it.
     pub(crate) config: Mutex<ServiceConfig>,

@@ -9,7 +9,7 @@ use std::path::Path;
 
 use crate::keys::stored_credentials;
 use crate::keys::vault::address_file;
-use crate::registry::revisions_file;
+use crate::services::registry::revisions_file;
 use rustbalance_config::FullConfig;
 use rustbalance_host::sizing::choice;
 use rustbalance_onion::FileMask;

@@ -4,8 +4,8 @@ use std::fmt::Display;
 use std::path::Path;
 
 use crate::change_lock::ChangeError;
-use crate::command::RunCommand;
-use crate::registry::ServiceShared;
+use crate::run_command::RunCommand;
+use crate::services::registry::ServiceShared;
 use rustbalance_admin::{AdminError, AdminErrorKind};
 use rustbalance_config::builder::{ServiceBuilder, service_table};
 use rustbalance_config::{ConfigError, Problem};

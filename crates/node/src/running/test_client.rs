@@ -6,9 +6,9 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use crate::command::RunCommand;
-use crate::registry::ServiceRegistry;
-use crate::test_circuits::TestCircuits;
+use crate::run_command::RunCommand;
+use crate::services::registry::ServiceRegistry;
+use crate::services::test_circuits::TestCircuits;
 use async_trait::async_trait;
 use futures::io::{AsyncRead, AsyncWrite};
 use rustbalance_proxy::handoff::Handoff;

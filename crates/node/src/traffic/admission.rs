@@ -15,7 +15,7 @@ use rustbalance_status::view::tightening_text;
 use rustbalance_types::clock;
 
 use crate::change_lock::ChangeLock;
-use crate::registry::{ServiceRegistry, ServiceShared};
+use crate::services::registry::{ServiceRegistry, ServiceShared};
 
 /// Applies `request`, and returns the limits of the services that it has applied to.
 ///

@@ -20,9 +20,9 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, MutexGuard};
 
 use crate::change_lock::ChangeLock;
-use crate::command::{ChangeKind, RunCommand};
-use crate::registry::{KeyedService, ServiceRegistry, ServiceShared};
-use crate::served;
+use crate::run_command::{ChangeKind, RunCommand};
+use crate::services::registry::{KeyedService, ServiceRegistry, ServiceShared};
+use crate::services::served;
 use rustbalance_admin::{AdminError, AdminErrorKind};
 use rustbalance_config::{FullConfig, ServiceConfig, check_added};
 use rustbalance_onion::FileMask;
@@ -36,7 +36,7 @@ use tokio::sync::watch;
 
 pub use self::request::{AddedService, NewService};
 use self::request::{change_refused, invalid, write_failed};
-use crate::handlers::missing_handlers;
+use crate::services::handlers::missing_handlers;
 
 /// The added services of a process.
 pub(crate) struct AddedServices {
@@ -108,7 +108,7 @@ impl ServiceDefinition {
         let service =
             check_added(config, &self.table, &self.base).map_err(|error| invalid(&error))?;
         let mut problems = missing_handlers(&service, handlers);
-        problems.extend(crate::clients::directory_problem(&service));
+        problems.extend(crate::services::clients::directory_problem(&service));
         if config.vault.requires_memory && key.protection() == Protection::Plain {
             problems.push("[vault] memory = \"require\", but no more memory can be locked".into());
         }

@@ -11,9 +11,9 @@ use rustbalance_types::sync::Mutex;
 use rustbalance_types::{bounded_file, whole_file};
 use tokio::sync::Notify;
 
-use crate::command::RunCommand;
 use crate::limits::HOSTNAME_FILE_BYTES_MAX;
-use crate::registry::ServiceRegistry;
+use crate::run_command::RunCommand;
+use crate::services::registry::ServiceRegistry;
 
 /// Writes the files, and keeps the errors of the last attempt for the status.
 #[derive(Default)]

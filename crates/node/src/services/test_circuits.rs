@@ -1,5 +1,6 @@
 //! The circuits that a program's test has chosen, in a process without Tor. The module
-//! [`circuits`](crate::circuits) closes them and sets their verdicts as it does for real ones.
+//! [`circuits`](crate::traffic::circuits) closes them and sets their verdicts as it does for real
+//! ones.
 //!
 //! Only the test adds circuits, and a closed one stays listed, so that its ID is not used again.
 

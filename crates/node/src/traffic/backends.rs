@@ -3,7 +3,7 @@
 use rustbalance_admin::BackendRequest;
 use rustbalance_types::redact::REDACTED;
 
-use crate::registry::{ServiceRegistry, ServiceShared};
+use crate::services::registry::{ServiceRegistry, ServiceShared};
 
 /// Apply a request's command to the backends that it names; returns their number.
 pub(crate) fn command(registry: &ServiceRegistry, request: &BackendRequest) -> usize {

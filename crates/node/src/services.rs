@@ -1,0 +1,19 @@
+//! The services of the process, and what belongs to each of them.
+//!
+//! | module | has |
+//! |---|---|
+//! | `registry` | the list of running services, which every core watches |
+//! | `added` | the services that are added and removed at run time |
+//! | `clients` | their authorized clients |
+//! | `served`, `hostname_files` | each address's past protections; the files with addresses |
+//! | `handlers`, `onion_clients` | backends in the program; backends that are onion services |
+//! | `test_circuits` | the circuits of a program's test |
+
+pub(crate) mod added;
+pub mod clients;
+pub(crate) mod handlers;
+pub mod hostname_files;
+pub mod onion_clients;
+pub mod registry;
+pub mod served;
+pub mod test_circuits;
