@@ -32,7 +32,7 @@ unsafe extern "C" {
 }
 
 /// Have every look-up use built-in sources only. Called before there is a second thread.
-pub fn use_built_in_sources() {
+pub(crate) fn use_built_in_sources() {
     let file = std::fs::read("/etc/nsswitch.conf").unwrap_or_default();
     for database in DATABASES {
         set_sources(database, c"files");

@@ -48,7 +48,7 @@ fn backend(service: &Service, words: &[&str]) -> (bool, String) {
 }
 
 /// `rustbalance ...`: whether it worked, and what it said.
-pub fn rustbalance(service: &Service, words: &[&str]) -> (bool, String) {
+pub(crate) fn rustbalance(service: &Service, words: &[&str]) -> (bool, String) {
     let socket = state_dir(service).join("admin.sock");
     let output = Command::new(env!("CARGO_BIN_EXE_rustbalance"))
         .args(words)
@@ -101,7 +101,7 @@ fn a_backend_that_dies_or_is_taken_out_costs_no_request() {
 }
 
 /// A HAProxy that expects a PROXY header and answers with what `format` says of it.
-pub fn haproxy_that_says(lab: &Lab, format: &str) -> (Haproxy, SocketAddr) {
+pub(crate) fn haproxy_that_says(lab: &Lab, format: &str) -> (Haproxy, SocketAddr) {
     let address = SocketAddr::from(([127, 0, 0, 1], free_port().expect("loopback has room")));
     let haproxy = lab.haproxy(&format!(
         "defaults\n  mode http\n  timeout connect 5s\n  timeout client 60s\n  \

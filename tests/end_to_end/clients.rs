@@ -23,24 +23,24 @@ use crate::service::{Service, Spec, ctor_table, echo, echoes, reaches, state_dir
 use crate::upgrading::{process, serving};
 
 /// The table that makes a service private.
-pub const PRIVATE: &str = "[service.clients]\ndirectory = \"clients\"";
+pub(crate) const PRIVATE: &str = "[service.clients]\ndirectory = \"clients\"";
 
 /// Run a command on a service.
-pub fn try_run(service: &Service, arguments: &[&str]) -> Output {
+pub(crate) fn try_run(service: &Service, arguments: &[&str]) -> Output {
     let socket = state_dir(service).join("admin.sock");
     let done = Command::new(support::binary()).args(arguments).arg("--socket").arg(socket).output();
     done.expect("the binary was built")
 }
 
 /// Run a command on a service, which has to succeed; what it prints.
-pub fn run(service: &Service, arguments: &[&str]) -> String {
+pub(crate) fn run(service: &Service, arguments: &[&str]) -> String {
     let done = try_run(service, arguments);
     assert!(done.status.success(), "{arguments:?}: {done:?}\n{}", service.log());
     String::from_utf8(done.stdout).expect("it prints text")
 }
 
 /// A C tor client with this private line.
-pub fn client(lab: &Lab, name: &str, line: &str) -> (Client, tempfile::TempDir) {
+pub(crate) fn client(lab: &Lab, name: &str, line: &str) -> (Client, tempfile::TempDir) {
     let keys = tempfile::tempdir().expect("a temporary directory");
     std::fs::set_permissions(keys.path(), std::fs::Permissions::from_mode(0o700))
         .expect("it is ours");
@@ -54,7 +54,7 @@ pub fn client(lab: &Lab, name: &str, line: &str) -> (Client, tempfile::TempDir) 
 /// When circuits close together, a C tor relay may hold a DESTROY until it has another cell for
 /// that link, and the stream is only silent. After each silence, `client` therefore builds circuits
 /// over all links between relays, and over its own link to its guard.
-pub fn wait_until_cut(service: &Service, client: &Client, stream: &mut Stream) {
+pub(crate) fn wait_until_cut(service: &Service, client: &Client, stream: &mut Stream) {
     stream.set_timeout(Duration::from_secs(10)).expect("the timeout is not zero");
     // The client builds circuits until this value is dropped.
     let mut _stirring = None;

@@ -18,7 +18,7 @@ fn said(lab: &Lab) -> String {
 /// Proves that no request to a service fails while `change` has it change its points. One whose
 /// introduction is lost, since its point closes just then, takes half a minute: the client makes
 /// another one after three times its circuit build time-out.
-pub fn loses_no_request(service: &Service, change: impl FnOnce()) {
+pub(crate) fn loses_no_request(service: &Service, change: impl FnOnce()) {
     let (lab, client) = crate::lab();
     // A point that goes on to acknowledge introductions could take the next one as well.
     let _stirring = client.stirring(lab.relays()).expect("tor answers");

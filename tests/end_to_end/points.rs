@@ -16,7 +16,7 @@ use crate::service::{Service, Spec, state_dir, sum_of_instances};
 use crate::upgrading::{LoggedClient, process, replace, serving};
 
 /// The files of a service's points. A point keeps its file's name.
-pub fn stored_points(service: &Service) -> BTreeSet<PathBuf> {
+pub(crate) fn stored_points(service: &Service) -> BTreeSet<PathBuf> {
     let list = |directory: &Path| std::fs::read_dir(directory).into_iter().flatten().flatten();
     let files = list(&state_dir(service).join("points")).flat_map(|address| list(&address.path()));
     files.map(|file| file.path()).filter(|path| !path.ends_with("synced")).collect()
@@ -49,7 +49,7 @@ fn restart(service: &mut Service, signal: Signal, spec: &Spec) {
 
 /// After `event`, a C tor client that may fetch no descriptor is served, and no relay refuses its
 /// introduction.
-pub fn keeps_its_descriptor(service: &mut Service, event: impl FnOnce(&mut Service)) {
+pub(crate) fn keeps_its_descriptor(service: &mut Service, event: impl FnOnce(&mut Service)) {
     let logged = LoggedClient::start(&crate::lab().0, &format!("holds{}", service.pid()), "");
     let client = logged.client.clone().with_timeout(Duration::from_secs(30));
     let ask = |command: &str| client.control().expect("tor answers").command(command);

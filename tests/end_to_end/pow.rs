@@ -20,10 +20,10 @@ use crate::service::{Service, Spec, echo, reaches, state_dir};
 const REQUESTS: u64 = 10;
 
 /// The flood is of 30 introductions a second at most.
-pub const PACE: Duration = Duration::from_millis(200);
+pub(crate) const PACE: Duration = Duration::from_millis(200);
 
 /// The table, for a queue that so many leave in a second.
-pub fn table(rate: u32) -> String {
+pub(crate) fn table(rate: u32) -> String {
     format!("[service.pow]\nenabled = true\nqueue_rate = {rate}\nqueue_burst = {rate}\n")
 }
 
@@ -33,7 +33,7 @@ fn pow(service: &Service, field: &str) -> u64 {
 }
 
 /// Wait until such a number is as wanted.
-pub fn wait_for(service: &Service, field: &str, is_so: impl Fn(u64) -> bool) {
+pub(crate) fn wait_for(service: &Service, field: &str, is_so: impl Fn(u64) -> bool) {
     wait_until(field, 200, || is_so(pow(service, field)).then_some(()))
         .unwrap_or_else(|error| panic!("{error}: {:#}\n{}", service.status(), service.log()));
 }

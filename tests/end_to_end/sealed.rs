@@ -18,7 +18,7 @@ use crate::service::{Service, Spec, echo, echoes, reaches, state_dir};
 use crate::upgrading::{process, serving, upgrade};
 
 /// Run the program, with the passphrase in descriptor 3.
-pub fn with_passphrase(passphrase: &str, arguments: &[&str]) -> Output {
+pub(crate) fn with_passphrase(passphrase: &str, arguments: &[&str]) -> Output {
     let script = "passphrase=$1; shift; printf '%s\\n' \"$passphrase\" | { exec 3<&0; \"$@\"; }";
     let mut command = Command::new("sh");
     command.args(["-c", script, "sh", passphrase, env!("CARGO_BIN_EXE_rustbalance")]);
@@ -27,7 +27,11 @@ pub fn with_passphrase(passphrase: &str, arguments: &[&str]) -> Output {
 }
 
 /// `rustbalance vault ...`: its exit code, and what it says.
-pub fn vault(service: &Service, passphrase: Option<&str>, arguments: &[&str]) -> (i32, String) {
+pub(crate) fn vault(
+    service: &Service,
+    passphrase: Option<&str>,
+    arguments: &[&str],
+) -> (i32, String) {
     let socket = state_dir(service).join("admin.sock").display().to_string();
     let all = [&["vault"], arguments, &["--socket", &socket]].concat();
     let output = match passphrase {
@@ -45,7 +49,7 @@ pub fn vault(service: &Service, passphrase: Option<&str>, arguments: &[&str]) ->
 }
 
 /// What opens the key of these tests.
-pub const PASSPHRASE: &str = "correct horse battery staple";
+pub(crate) const PASSPHRASE: &str = "correct horse battery staple";
 
 /// A directory with a sealed key, and the passphrase in the file `passphrase`.
 fn place() -> tempfile::TempDir {

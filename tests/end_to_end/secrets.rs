@@ -13,7 +13,7 @@ use crate::service::{Service, Spec, state_dir};
 use crate::spellings::gives_away;
 
 /// Every file below a directory.
-pub fn files(below: &Path) -> Vec<PathBuf> {
+pub(crate) fn files(below: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(below).expect("it is there").flatten() {
         let kind = entry.file_type().expect("it has a kind");

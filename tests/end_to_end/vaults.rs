@@ -102,13 +102,13 @@ fn approve(nodes: &[Node], (by, number): (usize, usize), why: &str) {
 }
 
 /// SIGKILL.
-pub fn kill(node: &mut Node) {
+pub(crate) fn kill(node: &mut Node) {
     node.service.signal(Signal::SIGKILL);
     node.service.wait(30);
 }
 
 /// Start a node again on its disk.
-pub fn start(lab: &Lab, node: &mut Node) {
+pub(crate) fn start(lab: &Lab, node: &mut Node) {
     let dir = node.service.take_dir();
     node.service = Service::start_closed(lab, &node.spec, dir);
 }

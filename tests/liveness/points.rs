@@ -26,7 +26,7 @@ struct KeptPoint {
 }
 
 #[derive(Default)]
-pub struct Points {
+pub(crate) struct Points {
     kept: Vec<KeptPoint>,
     reported: Vec<PointKey>,
     is_in_outage: bool,
@@ -76,7 +76,7 @@ impl Drop for KeptPoint {
 
 impl Points {
     /// `is_offline` is whether the process has noticed that it reaches no guard.
-    pub fn poll(&mut self, service: &Service, machine: usize, is_offline: bool) {
+    pub(crate) fn poll(&mut self, service: &Service, machine: usize, is_offline: bool) {
         if is_offline && !self.is_in_outage {
             simulation::note_outage(service);
         }

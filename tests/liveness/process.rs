@@ -38,7 +38,7 @@ use crate::random::ms;
 use crate::tor::{self, ModelAccess};
 use crate::world::{self, Fault};
 
-pub const BACKEND: &str = "127.0.0.1:8080";
+pub(crate) const BACKEND: &str = "127.0.0.1:8080";
 
 const POLL: Duration = Duration::from_millis(250);
 /// How long a process takes to find that its guards are silent.
@@ -56,7 +56,7 @@ struct Process {
 }
 
 /// Runs a process with the configuration `text`, until it has stopped or has made room.
-pub async fn run(machine: usize, text: &str, state_dir: &Path) {
+pub(crate) async fn run(machine: usize, text: &str, state_dir: &Path) {
     world::note_runtime(machine);
     let process = Process::new(machine, text, state_dir);
     let Process { registry, cluster, hydra, .. } = &process;

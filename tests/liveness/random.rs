@@ -14,7 +14,7 @@ thread_local! {
 }
 
 /// Runs `work` on a new thread, all of whose random numbers follow from `seed`.
-pub fn with_seed<T: Send>(seed: u64, work: impl FnOnce() -> T + Send) -> T {
+pub(crate) fn with_seed<T: Send>(seed: u64, work: impl FnOnce() -> T + Send) -> T {
     log_if_asked();
     std::thread::scope(|scope| {
         let seeded = || {
@@ -40,7 +40,7 @@ fn log_if_asked() {
 }
 
 /// Returns a random time between so many milliseconds.
-pub fn ms(range: std::ops::RangeInclusive<u64>) -> Duration {
+pub(crate) fn ms(range: std::ops::RangeInclusive<u64>) -> Duration {
     Duration::from_millis(rand::random_range(range))
 }
 

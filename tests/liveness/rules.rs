@@ -15,7 +15,7 @@ const ROUND_TIME_MAX: Duration = Duration::from_secs(15);
 
 /// The publish permit under which an upload began.
 #[derive(Clone, Copy)]
-pub struct Permit {
+pub(crate) struct Permit {
     cluster: ClusterId,
     token: FencingToken,
     lease: Duration,
@@ -29,7 +29,7 @@ fn permit(world: &World, machine: usize) -> Option<Permit> {
 }
 
 /// Records the truth that the other checks need, and checks that no cluster has two publishers.
-pub fn poll(world: &mut World) {
+pub(crate) fn poll(world: &mut World) {
     let now = world::now();
     let size = world.machines.len();
     for me in 0..size {
@@ -61,14 +61,14 @@ fn check_permit(world: &mut World, machine: usize) {
 }
 
 /// `machine` begins an upload. Returns its permit.
-pub fn check_upload(world: &mut World, machine: usize) -> Option<Permit> {
+pub(crate) fn check_upload(world: &mut World, machine: usize) -> Option<Permit> {
     world.machines[machine].uploads += 1;
     world.demand(!world.machines[machine].is_stopping, "a stopping node uploads");
     permit(world, machine)
 }
 
 /// An HSDir accepts `new` in place of `old`.
-pub fn check_replacement(world: &mut World, old: Option<&Descriptor>, new: &Descriptor) {
+pub(crate) fn check_replacement(world: &mut World, old: Option<&Descriptor>, new: &Descriptor) {
     let Some(old) = old else { return };
     if let Some((old, new)) = old.permit.zip(new.permit) {
         let is_in_order = old.cluster != new.cluster || old.token <= new.token;
@@ -79,7 +79,7 @@ pub fn check_replacement(world: &mut World, old: Option<&Descriptor>, new: &Desc
 
 /// `new` becomes the newest descriptor. A minority must not displace machines that it cannot reach,
 /// while those serve or are only flooded.
-pub fn check_newest(world: &mut World, new: &Descriptor) {
+pub(crate) fn check_newest(world: &mut World, new: &Descriptor) {
     let published = &world.relays.published;
     let round_began_at = world::now().saturating_sub(ROUND_TIME_MAX);
     let Some(known) = published.iter().rposition(|(at, _)| *at <= round_began_at) else { return };
@@ -105,7 +105,7 @@ pub fn check_newest(world: &mut World, new: &Descriptor) {
 }
 
 /// Whether the owner of a point has had the chance to share it with the process of `machine`.
-pub fn may_have_keys(world: &World, machine: usize, point: &[u8; 32]) -> bool {
+pub(crate) fn may_have_keys(world: &World, machine: usize, point: &[u8; 32]) -> bool {
     let mut published = world.relays.published.iter();
     let Some((published_at, _)) = published.find(|(_, text)| text.points.contains(point)) else {
         return false;

@@ -24,7 +24,7 @@ const CLOCK_ERROR_SECONDS: i64 = 1800;
 
 /// A cluster as the manual sets it up.
 #[derive(Clone, Copy, Debug)]
-pub struct Setup {
+pub(crate) struct Setup {
     pub size: usize,
     pub round_trip_ms: u64,
     pub is_wan: bool,
@@ -32,18 +32,18 @@ pub struct Setup {
     pub tables: &'static str,
 }
 
-pub const ROULETTE: &str = "[cluster.roulette]\ndraw = \"auto\"\n";
-pub const STANDBY: &str = "[cluster.hydra]\nstandby = 1\nmode = \"auto\"\n";
-pub const PUZZLES: &str = "[service.pow]\nenabled = true\n";
+pub(crate) const ROULETTE: &str = "[cluster.roulette]\ndraw = \"auto\"\n";
+pub(crate) const STANDBY: &str = "[cluster.hydra]\nstandby = 1\nmode = \"auto\"\n";
+pub(crate) const PUZZLES: &str = "[service.pow]\nenabled = true\n";
 
-pub struct Run {
+pub(crate) struct Run {
     pub setup: Setup,
     sim: turmoil::Sim<'static>,
     directory: TempDir,
 }
 
 impl Setup {
-    pub fn lan(size: usize, tables: &'static str) -> Setup {
+    pub(crate) fn lan(size: usize, tables: &'static str) -> Setup {
         Setup { size, round_trip_ms: 2, is_wan: false, tables }
     }
 
@@ -64,7 +64,7 @@ impl Setup {
 
 impl Run {
     /// Founds the cluster, lets all machines join, and lets visitors come for half a minute.
-    pub fn new(setup: Setup) -> Run {
+    pub(crate) fn new(setup: Setup) -> Run {
         rustbalance_types::clock::simulate(world::CLOCKS);
         rustbalance_cluster::socket::simulate(sockets::SOCKETS);
         let directory = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
@@ -116,7 +116,11 @@ impl Run {
     }
 
     /// Runs an operator's command, and returns its text.
-    pub fn command(&mut self, machine: usize, command: ClusterCommand) -> Result<String, String> {
+    pub(crate) fn command(
+        &mut self,
+        machine: usize,
+        command: ClusterCommand,
+    ) -> Result<String, String> {
         let cluster = world::with(|world| world.machines[machine].cluster.clone());
         let mut answer = cluster.expect("the process runs").command(command);
         loop {
@@ -174,11 +178,11 @@ impl Run {
         }
     }
 
-    pub fn pass(&mut self, seconds: u64) {
+    pub(crate) fn pass(&mut self, seconds: u64) {
         self.pass_time(Duration::from_secs(seconds));
     }
 
-    pub fn pass_time(&mut self, time: Duration) {
+    pub(crate) fn pass_time(&mut self, time: Duration) {
         let end = self.sim.elapsed() + time;
         while self.sim.elapsed() < end {
             self.step();
@@ -186,7 +190,12 @@ impl Run {
     }
 
     /// Lets time pass until `condition` holds, and fails if that takes more than `seconds`.
-    pub fn await_that(&mut self, what: &str, seconds: u64, condition: impl Fn(&Run) -> bool) {
+    pub(crate) fn await_that(
+        &mut self,
+        what: &str,
+        seconds: u64,
+        condition: impl Fn(&Run) -> bool,
+    ) {
         let deadline = world::now() + Duration::from_secs(seconds);
         while !condition(self) {
             if world::now() >= deadline {
@@ -228,7 +237,7 @@ impl Run {
         }
     }
 
-    pub fn upgrade(&mut self, machine: usize) {
+    pub(crate) fn upgrade(&mut self, machine: usize) {
         world::with(|world| {
             let process = &mut world.machines[machine];
             if process.is_running() && !process.has(Fault::Stop) && !process.has(Fault::Disk) {
@@ -239,7 +248,7 @@ impl Run {
         world::wake_all();
     }
 
-    pub fn inject(&mut self, machine: usize, fault: Fault) {
+    pub(crate) fn inject(&mut self, machine: usize, fault: Fault) {
         if world::with(|world| world.machines[machine].has(fault)) {
             return;
         }
@@ -270,7 +279,7 @@ impl Run {
         self.follow_faults(machine, fault);
     }
 
-    pub fn repair(&mut self, machine: usize, fault: Fault) {
+    pub(crate) fn repair(&mut self, machine: usize, fault: Fault) {
         if world::with(|world| world.machines[machine].faults.remove(&fault)).is_none() {
             return;
         }
@@ -306,7 +315,7 @@ impl Run {
         self.follow_faults(machine, fault);
     }
 
-    pub fn repair_all(&mut self, machine: usize) {
+    pub(crate) fn repair_all(&mut self, machine: usize) {
         let faults = world::with(|world| world.machines[machine].faults.clone());
         faults.into_keys().rev().for_each(|fault| self.repair(machine, fault));
     }
@@ -322,7 +331,7 @@ impl Run {
     }
 
     /// Changes which connections carry nothing.
-    pub fn set_cuts(&mut self, change: impl FnOnce(&mut BTreeSet<(usize, usize)>)) {
+    pub(crate) fn set_cuts(&mut self, change: impl FnOnce(&mut BTreeSet<(usize, usize)>)) {
         world::with(|world| {
             let before = world.cuts.clone();
             change(&mut world.cuts);
@@ -342,7 +351,7 @@ impl Run {
     }
 
     /// Cuts the machines of `side` off from all others.
-    pub fn part(&mut self, side: &BTreeSet<usize>) {
+    pub(crate) fn part(&mut self, side: &BTreeSet<usize>) {
         let others = Vec::from_iter(self.all().filter(|machine| !side.contains(machine)));
         let pairs = side.iter().flat_map(|one| others.iter().map(move |other| (*one, *other)));
         self.set_cuts(|cuts| {
@@ -350,16 +359,16 @@ impl Run {
         });
     }
 
-    pub fn all(&self) -> std::ops::Range<usize> {
+    pub(crate) fn all(&self) -> std::ops::Range<usize> {
         0..self.setup.size
     }
 
-    pub fn listed(&self) -> BTreeSet<usize> {
+    pub(crate) fn listed(&self) -> BTreeSet<usize> {
         world::with(|world| world.relays.listed())
     }
 
     /// Returns the machine whose node believes that it is the leader.
-    pub fn leader(&self) -> Option<usize> {
+    pub(crate) fn leader(&self) -> Option<usize> {
         let leads = |machine: &world::Machine| {
             machine
                 .cluster
@@ -372,7 +381,7 @@ impl Run {
 
     /// Whether all of `machines` are members of one cluster that has only them, and a publisher.
     /// A process that is leaving for an upgrade does not count as a member.
-    pub fn are_one_cluster(&self, machines: &BTreeSet<usize>) -> bool {
+    pub(crate) fn are_one_cluster(&self, machines: &BTreeSet<usize>) -> bool {
         let node_of = |machine: &usize| {
             world::with(|world| {
                 let machine = &world.machines[*machine];
@@ -392,7 +401,7 @@ impl Run {
     }
 
     /// Returns the visits that began at `from` or later, and were not served.
-    pub fn lost_visits(&self, from: Duration) -> Vec<Visit> {
+    pub(crate) fn lost_visits(&self, from: Duration) -> Vec<Visit> {
         let mut visits = world::with(|world| world.visits.clone());
         visits.retain(|visit| visit.began_at >= from);
         if visits.len() < 10 {
@@ -403,7 +412,7 @@ impl Run {
         visits
     }
 
-    pub fn describe(&self, visit: &Visit) -> String {
+    pub(crate) fn describe(&self, visit: &Visit) -> String {
         let kind = if visit.is_returning { "returning" } else { "new" };
         let owner = visit.point.map(|point| world::with(|world| world.relays.owners[&point]));
         let at = visit.began_at.as_secs();
@@ -411,17 +420,17 @@ impl Run {
     }
 
     /// Fails if a visit that began at `from` or later was lost.
-    pub fn demand_no_loss(&self, from: Duration) {
+    pub(crate) fn demand_no_loss(&self, from: Duration) {
         if let Some(visit) = self.lost_visits(from).last() {
             self.fail(&self.describe(visit));
         }
     }
 
-    pub fn story(&self) -> String {
+    pub(crate) fn story(&self) -> String {
         world::with(|world| world.story.join("\n"))
     }
 
-    pub fn fail(&self, what: &str) -> ! {
+    pub(crate) fn fail(&self, what: &str) -> ! {
         panic!("\n{}\nFAILED at {} s: {what}", self.story(), world::now().as_secs());
     }
 }

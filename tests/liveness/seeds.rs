@@ -36,16 +36,16 @@ const REUNION_SECONDS: u64 = 120;
 
 /// The seconds after the last fault from which new and returning visitors are served.
 #[derive(Clone, Copy, Debug)]
-pub struct Bound {
+pub(crate) struct Bound {
     pub new: u64,
     pub returning: u64,
 }
 
 impl Bound {
-    pub const MAJORITY: Bound = Bound { new: 30, returning: 45 };
-    pub const MAJORITY_ON_WAN_OR_WITHOUT_TOR: Bound = Bound { new: 45, returning: 60 };
-    pub const NO_MAJORITY: Bound = Bound { new: 100, returning: 120 };
-    pub const CUT_OFF_BEFORE: Bound = Bound { new: 160, returning: 180 };
+    pub(crate) const MAJORITY: Bound = Bound { new: 30, returning: 45 };
+    pub(crate) const MAJORITY_ON_WAN_OR_WITHOUT_TOR: Bound = Bound { new: 45, returning: 60 };
+    pub(crate) const NO_MAJORITY: Bound = Bound { new: 100, returning: 120 };
+    pub(crate) const CUT_OFF_BEFORE: Bound = Bound { new: 160, returning: 180 };
 }
 
 fn pick<T: Copy>(choices: &[T]) -> T {
@@ -141,7 +141,7 @@ fn exception(
 }
 
 /// Lets the time of `bound` pass and more, and fails if a later visitor is lost.
-pub fn demand_service(run: &mut Run, core: &BTreeSet<usize>, bound: Bound) {
+pub(crate) fn demand_service(run: &mut Run, core: &BTreeSet<usize>, bound: Bound) {
     let faults_ended_at = world::now();
     world::with(|world| world.tell(format_args!("the core is {core:?}; {bound:?}")));
     run.pass(bound.returning + HOLD_SECONDS + VISIT_SECONDS);

@@ -18,7 +18,7 @@ use turmoil::net::{TcpListener, TcpStream};
 
 use crate::world;
 
-pub const SOCKETS: SimulatedSockets = SimulatedSockets {
+pub(crate) const SOCKETS: SimulatedSockets = SimulatedSockets {
     bind: |address| bind(address).boxed(),
     connect: |address| connect(address).boxed(),
 };
@@ -36,7 +36,7 @@ struct Stream {
 }
 
 /// Returns the address that turmoil gives to the host of `machine`.
-pub fn address(machine: usize) -> IpAddr {
+pub(crate) fn address(machine: usize) -> IpAddr {
     IpAddr::from([192, 168, 0, u8::try_from(machine + 1).expect("there are few machines")])
 }
 

@@ -39,7 +39,7 @@ use crate::world::{self, Fault, World};
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A descriptor, as a client decrypts it.
-pub struct Descriptor {
+pub(crate) struct Descriptor {
     text: Arc<str>,
     pub key: HsBlindId,
     pub revision: u64,
@@ -53,13 +53,13 @@ pub struct Descriptor {
 
 /// The circuit that has a point at its relay.
 #[derive(Clone, Copy)]
-pub struct RelayCircuit {
+pub(crate) struct RelayCircuit {
     id: u64,
     pub machine: usize,
     pub established_at: Duration,
 }
 
-pub struct Relays {
+pub(crate) struct Relays {
     pub netdir: Arc<NetDir>,
     /// The keys of each live period.
     periods: Vec<(HsBlindId, Subcredential)>,
@@ -79,16 +79,16 @@ pub struct Relays {
 }
 
 /// A machine's end of a [`RelayCircuit`].
-pub struct PointCircuit {
+pub(crate) struct PointCircuit {
     key: PointKey,
     id: u64,
 }
 
 /// The way of one machine's process to the relays.
-pub struct ModelAccess(pub usize);
+pub(crate) struct ModelAccess(pub usize);
 
 impl Relays {
-    pub fn new(onion: &str) -> Relays {
+    pub(crate) fn new(onion: &str) -> Relays {
         let hour = Duration::from_secs(3600);
         let valid_after = SystemTime::UNIX_EPOCH + world::START - hour / 6;
         let lifetime = Lifetime::new(valid_after, valid_after + hour, valid_after + hour * 3);
@@ -131,17 +131,17 @@ impl Relays {
     }
 
     /// Returns the relay with this number.
-    pub fn relay(&self, number: usize) -> OwnedCircTarget {
+    pub(crate) fn relay(&self, number: usize) -> OwnedCircTarget {
         let relay = self.netdir.relays().nth(number).expect("the test network has 40 relays");
         OwnedCircTarget::from_circ_target(&relay)
     }
 
-    pub fn held(&self, hsdir: &RelayIds, key: HsBlindId) -> Option<Arc<Descriptor>> {
+    pub(crate) fn held(&self, hsdir: &RelayIds, key: HsBlindId) -> Option<Arc<Descriptor>> {
         self.held.get(&(hsdir.clone(), *key.as_ref())).cloned()
     }
 
     /// Returns the machines that the newest round lists. It may have several descriptors.
-    pub fn listed(&self) -> BTreeSet<usize> {
+    pub(crate) fn listed(&self) -> BTreeSet<usize> {
         let newest = self.published.last().map(|(_, newest)| newest.revision);
         let round = self.published.iter().rev().take_while(|(_, one)| Some(one.revision) == newest);
         round.flat_map(|(_, one)| one.owners.iter().copied()).collect()
@@ -178,7 +178,7 @@ impl Relays {
     }
 
     /// Gives a point to a new circuit of `machine`.
-    pub fn establish(&mut self, key: PointKey, machine: usize) -> PointCircuit {
+    pub(crate) fn establish(&mut self, key: PointKey, machine: usize) -> PointCircuit {
         let id = rand::random();
         self.owners.entry(key).or_insert(machine);
         self.circuits.insert(key, RelayCircuit { id, machine, established_at: world::now() });
@@ -186,7 +186,7 @@ impl Relays {
     }
 
     /// The relays learn that the circuits which `machine` has built `before` a time are gone.
-    pub fn close_circuits(&mut self, machine: usize, before: Duration) {
+    pub(crate) fn close_circuits(&mut self, machine: usize, before: Duration) {
         self.circuits.retain(|_, open| open.machine != machine || open.established_at >= before);
     }
 }
@@ -215,7 +215,7 @@ fn store(world: &mut World, hsdir: RelayIds, new: &Arc<Descriptor>) -> bool {
 }
 
 /// Sends a client's introduction to a point, and waits for the client's stream.
-pub async fn introduce(point: PointKey) -> VisitOutcome {
+pub(crate) async fn introduce(point: PointKey) -> VisitOutcome {
     sleep(ms(500..=1500)).await;
     let cookie = rand::random();
     let (sender, rendezvous) = oneshot::channel();
@@ -241,7 +241,7 @@ pub async fn introduce(point: PointKey) -> VisitOutcome {
 }
 
 /// `machine` builds the circuit to the client with this `cookie`.
-pub fn join_client(world: &mut World, machine: usize, cookie: [u8; 20]) {
+pub(crate) fn join_client(world: &mut World, machine: usize, cookie: [u8; 20]) {
     let machine = &world.machines[machine];
     if machine.reaches_tor()
         && let Some(client) = world.relays.waiting.remove(&cookie)

@@ -26,7 +26,7 @@ const FAILURE_MEMORY: Duration = Duration::from_secs(120);
 
 /// A visit that has ended.
 #[derive(Clone)]
-pub struct Visit {
+pub(crate) struct Visit {
     pub began_at: Duration,
     pub is_returning: bool,
     pub outcome: VisitOutcome,
@@ -42,7 +42,7 @@ struct Visitor {
 }
 
 /// Sends visitors for as long as the future is polled.
-pub async fn run() {
+pub(crate) async fn run() {
     let returning = Vec::from_iter((0..RETURNING_VISITORS).map(|_| Rc::default()));
     for visitor in returning.iter().cycle() {
         spawn_local(visit(Rc::default(), false));

@@ -18,11 +18,11 @@ use crate::tor::Relays;
 use crate::visitors::Visit;
 
 /// The wall clock at the start: ten minutes after a consensus.
-pub const START: Duration = Duration::from_secs(20_000 * 86_400 + 14 * 3600 + 600);
+pub(crate) const START: Duration = Duration::from_secs(20_000 * 86_400 + 14 * 3600 + 600);
 
 /// Something that is wrong with one machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Fault {
+pub(crate) enum Fault {
     /// No packet leaves it any more, not even a FIN.
     Power,
     /// Its process is killed, and the kernel closes the sockets.
@@ -48,7 +48,7 @@ pub enum Fault {
 
 /// One machine, whichever process runs on it.
 #[derive(Default)]
-pub struct Machine {
+pub(crate) struct Machine {
     /// The current faults, each with the time of its beginning.
     pub faults: BTreeMap<Fault, Duration>,
     /// When each fault was last repaired.
@@ -78,7 +78,7 @@ pub struct Machine {
     pub downloads: u32,
 }
 
-pub struct World {
+pub(crate) struct World {
     pub machines: Vec<Machine>,
     /// Connections from the first machine to the second carry nothing.
     pub cuts: BTreeSet<(usize, usize)>,
@@ -103,7 +103,7 @@ thread_local! {
 }
 
 #[expect(clippy::disallowed_methods, reason = "this is the virtual clock")]
-pub const CLOCKS: SimulatedClocks = SimulatedClocks {
+pub(crate) const CLOCKS: SimulatedClocks = SimulatedClocks {
     now: || -> Instant { tokio::time::Instant::now().into_std() },
     boot_time: || Duration::from_secs(1000) + now(),
     wall: || {
@@ -114,7 +114,7 @@ pub const CLOCKS: SimulatedClocks = SimulatedClocks {
 };
 
 /// Makes this thread's world.
-pub fn begin(size: usize, relays: Relays) {
+pub(crate) fn begin(size: usize, relays: Relays) {
     HOSTS.set(vec![(None, 0); size]);
     WORLD.set(Some(World {
         machines: (0..size).map(|_| Machine::default()).collect(),
@@ -128,40 +128,43 @@ pub fn begin(size: usize, relays: Relays) {
     }));
 }
 
-pub fn with<T>(action: impl FnOnce(&mut World) -> T) -> T {
+pub(crate) fn with<T>(action: impl FnOnce(&mut World) -> T) -> T {
     WORLD.with_borrow_mut(|world| action(world.as_mut().expect("a run has begun")))
 }
 
 /// Returns the time since the start of the run.
-pub fn now() -> Duration {
+pub(crate) fn now() -> Duration {
     turmoil::sim_elapsed().unwrap_or(STEP_AT.get())
 }
 
-pub fn note_step(at: Duration) {
+pub(crate) fn note_step(at: Duration) {
     STEP_AT.set(at);
 }
 
 /// Records that the calling runtime is that of `machine`.
-pub fn note_runtime(machine: usize) {
+pub(crate) fn note_runtime(machine: usize) {
     HOSTS.with_borrow_mut(|hosts| hosts[machine].0 = Some(Handle::current().id()));
 }
 
 /// Returns the machine on which the caller runs.
-pub fn this_machine() -> Option<usize> {
+pub(crate) fn this_machine() -> Option<usize> {
     let id = Handle::try_current().ok()?.id();
     HOSTS.with_borrow(|hosts| hosts.iter().position(|(runtime, _)| *runtime == Some(id)))
 }
 
-pub fn clock_ahead_seconds(machine: usize) -> i64 {
+pub(crate) fn clock_ahead_seconds(machine: usize) -> i64 {
     HOSTS.with_borrow(|hosts| hosts[machine].1)
 }
 
-pub fn set_clock(machine: usize, ahead_seconds: i64) {
+pub(crate) fn set_clock(machine: usize, ahead_seconds: i64) {
     HOSTS.with_borrow_mut(|hosts| hosts[machine].1 = ahead_seconds);
 }
 
 /// Is ready if `condition` holds. Otherwise the task is woken at the next change of the faults.
-pub fn poll_until(context: &Context<'_>, condition: impl FnOnce(&World) -> bool) -> Poll<()> {
+pub(crate) fn poll_until(
+    context: &Context<'_>,
+    condition: impl FnOnce(&World) -> bool,
+) -> Poll<()> {
     with(|world| {
         if condition(world) {
             return Poll::Ready(());
@@ -173,23 +176,23 @@ pub fn poll_until(context: &Context<'_>, condition: impl FnOnce(&World) -> bool)
     })
 }
 
-pub async fn until(condition: impl Fn(&World) -> bool) {
+pub(crate) async fn until(condition: impl Fn(&World) -> bool) {
     std::future::poll_fn(|context| poll_until(context, &condition)).await;
 }
 
 /// Wakes the tasks that wait for a change of the faults.
-pub fn wake_all() {
+pub(crate) fn wake_all() {
     with(|world| std::mem::take(&mut world.waiting)).into_iter().for_each(Waker::wake);
 }
 
 impl Machine {
-    pub fn has(&self, fault: Fault) -> bool {
+    pub(crate) fn has(&self, fault: Fault) -> bool {
         self.faults.contains_key(&fault)
     }
 
     /// Whether a process that takes `delay` to notice a fault, and `recovery` to notice its end,
     /// believes in it now.
-    pub fn has_noticed(&self, fault: Fault, delay: Duration, recovery: Duration) -> bool {
+    pub(crate) fn has_noticed(&self, fault: Fault, delay: Duration, recovery: Duration) -> bool {
         match self.faults.get(&fault) {
             Some(since) => now() >= *since + delay,
             None => self.repaired_at.get(&fault).is_some_and(|at| now() < *at + recovery),
@@ -197,38 +200,38 @@ impl Machine {
     }
 
     /// Whether the machine answers no packet.
-    pub fn is_silent(&self) -> bool {
+    pub(crate) fn is_silent(&self) -> bool {
         self.has(Fault::Power) || self.has(Fault::Freeze)
     }
 
-    pub fn reaches_tor(&self) -> bool {
+    pub(crate) fn reaches_tor(&self) -> bool {
         !self.is_silent() && !self.has(Fault::Tor)
     }
 
-    pub fn is_running(&self) -> bool {
+    pub(crate) fn is_running(&self) -> bool {
         self.cluster.is_some() && !self.is_silent()
     }
 }
 
 impl World {
     /// Whether a connection that `from` has opened to `to` carries bytes.
-    pub fn carries(&self, from: usize, to: usize) -> bool {
+    pub(crate) fn carries(&self, from: usize, to: usize) -> bool {
         let is_silent = self.machines[from].is_silent() || self.machines[to].is_silent();
         !is_silent && !self.cuts.contains(&(from, to))
     }
 
     /// Whether the processes of two machines can connect, each to the other.
-    pub fn are_in_contact(&self, one: usize, other: usize) -> bool {
+    pub(crate) fn are_in_contact(&self, one: usize, other: usize) -> bool {
         let are_running = self.machines[one].is_running() && self.machines[other].is_running();
         are_running && self.carries(one, other) && self.carries(other, one)
     }
 
-    pub fn tell(&mut self, what: impl std::fmt::Display) {
+    pub(crate) fn tell(&mut self, what: impl std::fmt::Display) {
         tracing::info!("== {what}");
         self.story.push(format!("{:7.1}  {what}", now().as_secs_f64()));
     }
 
-    pub fn demand(&mut self, holds: bool, violation: &str) {
+    pub(crate) fn demand(&mut self, holds: bool, violation: &str) {
         if !holds {
             self.tell(format_args!("VIOLATION: {violation}"));
             self.violations.push(violation.to_owned());

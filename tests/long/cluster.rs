@@ -8,7 +8,7 @@ mod liveness;
 mod lost_tor;
 mod mixed;
 mod partition;
-pub mod tutorial;
+pub(crate) mod tutorial;
 
 use std::process::Command;
 use std::time::Duration;

@@ -11,10 +11,10 @@ use support::upgrading::{replace, serving};
 
 /// A padded link is hardly ever silent for this long: its timeout is 9.5 s at most, which arti may
 /// begin anew once.
-pub const UNPADDED_MS: u64 = 12_000;
+pub(crate) const UNPADDED_MS: u64 = 12_000;
 
 /// Returns the milliseconds since each TCP connection of the service last sent, by its addresses.
-pub fn silences(service: &Service) -> BTreeMap<String, u64> {
+pub(crate) fn silences(service: &Service) -> BTreeMap<String, u64> {
     let listed = Command::new("ss").args(["-HOtinp", "state", "established"]).output();
     let listed = String::from_utf8(listed.expect("iproute2 is installed").stdout);
     let listed = listed.expect("ss prints text");

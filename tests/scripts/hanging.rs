@@ -46,7 +46,7 @@ fn g_skips() {
 "#;
 
 /// What the program said by way of nextest.
-pub struct Answer {
+pub(crate) struct Answer {
     /// Its exit code.
     pub code: Option<i32>,
     /// Its output.
@@ -65,7 +65,7 @@ fn settings() -> String {
 }
 
 /// Compile it in `directory`, and run it.
-pub fn run(directory: &Path, arguments: &[&str]) -> Answer {
+pub(crate) fn run(directory: &Path, arguments: &[&str]) -> Answer {
     let package = "[package]\nname = 'hanging'\nedition = '2024'\n[workspace]\n\
                    [lib]\npath = 'hanging.rs'\n";
     let settings = settings();
@@ -95,16 +95,16 @@ pub fn run(directory: &Path, arguments: &[&str]) -> Answer {
 }
 
 /// The repository.
-pub fn root() -> PathBuf {
+pub(crate) fn root() -> PathBuf {
     std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo and scripts/test set it").into()
 }
 
 /// A directory below the system's for temporary files. Removed when dropped.
-pub struct Directory(PathBuf);
+pub(crate) struct Directory(PathBuf);
 
 impl Directory {
     /// A new one, which no other test of this process has.
-    pub fn new(name: &str) -> Directory {
+    pub(crate) fn new(name: &str) -> Directory {
         let name = format!("rustbalance-{name}-{}", std::process::id());
         let path = std::env::temp_dir().join(name);
         std::fs::create_dir(&path).expect("nothing has this name");
@@ -112,7 +112,7 @@ impl Directory {
     }
 
     /// Where it is.
-    pub fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         &self.0
     }
 }

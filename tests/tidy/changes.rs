@@ -6,7 +6,7 @@ use crate::tree::Tree;
 const DOCUMENTS: [&str; 2] = ["CONTRIBUTING.md", "docs/architecture.md"];
 
 /// Paths below `crates/` that a document names, and that do not exist.
-pub fn check(tree: &Tree) -> Findings {
+pub(crate) fn check(tree: &Tree) -> Findings {
     let mut findings = Vec::new();
     for name in DOCUMENTS {
         let Some(document) = tree.get(name) else {

@@ -26,7 +26,7 @@ struct Circle {
 }
 
 /// The circles of all crates that break a rule.
-pub fn check(tree: &Tree) -> Findings {
+pub(crate) fn check(tree: &Tree) -> Findings {
     check_except(tree, EXCEPTIONS)
 }
 

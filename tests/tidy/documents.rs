@@ -36,7 +36,7 @@ const RELEASED_ALERTS: &str = "
     nodemissing quorumlost refusesclients rendezvousfail servicedegraded servicenotready";
 
 /// Everything that is wrong with the documents.
-pub fn check(tree: &Tree) -> Findings {
+pub(crate) fn check(tree: &Tree) -> Findings {
     let mut findings = titles(tree);
     findings.extend(links(tree));
     findings.extend(released_links(tree));

@@ -13,7 +13,7 @@ const MAY_BE_TEXTS: &[&str] = &["src/", "crates/cli/", "crates/node/"];
 const TEXTS: &[&str] = &["String", "Vec<String>", "&str", "&'staticstr"];
 
 /// Results whose error is a text.
-pub fn check(tree: &Tree) -> Findings {
+pub(crate) fn check(tree: &Tree) -> Findings {
     let mut findings = Vec::new();
     let fenced = |file: &&File| !MAY_BE_TEXTS.iter().any(|path| file.path.starts_with(path));
     for file in tree.source().filter(fenced) {

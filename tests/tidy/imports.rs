@@ -13,10 +13,10 @@ use crate::paths::{self, Named, block_end, word_at};
 use crate::tree::{File, Tree};
 
 /// A module's path, with its crate first: `["tor", "stack"]`.
-pub type Module = Vec<String>;
+pub(crate) type Module = Vec<String>;
 
 /// For each module the modules that it imports, with the first place where it does.
-pub type Imports = BTreeMap<Module, BTreeMap<Module, String>>;
+pub(crate) type Imports = BTreeMap<Module, BTreeMap<Module, String>>;
 
 /// The attributes of code that only tests and fuzz targets compile.
 const TEST_ATTRIBUTES: &[&str] = &["#[cfg(test)]", "#[cfg(all(test,", "#[cfg(any(test, fuzzing))]"];
@@ -42,7 +42,7 @@ struct Scope {
 struct Scopes(BTreeMap<Module, Scope>);
 
 /// Returns the imports of the crate `crates/{name}`.
-pub fn of_crate(tree: &Tree, name: &str) -> Imports {
+pub(crate) fn of_crate(tree: &Tree, name: &str) -> Imports {
     let files = product_files(tree, name);
     let mut scopes = Scopes(BTreeMap::new());
     let mut uses = Vec::new();

@@ -5,7 +5,7 @@ use crate::Findings;
 use crate::tree::Tree;
 
 /// Places that borrow the state.
-pub fn check(tree: &Tree) -> Findings {
+pub(crate) fn check(tree: &Tree) -> Findings {
     let mut findings = Vec::new();
     for file in tree.source() {
         for (at, call) in file.code.match_indices(".state()") {

@@ -26,7 +26,7 @@ const IDENTIFYING: &[&str] = &[
 ];
 
 /// Names in such a line, as values or between the braces of its text.
-pub fn check(tree: &Tree) -> Findings {
+pub(crate) fn check(tree: &Tree) -> Findings {
     let mut findings = Vec::new();
     for file in tree.source() {
         for (at, name) in MACROS.iter().flat_map(|name| file.code.match_indices(name)) {

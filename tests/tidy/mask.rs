@@ -5,7 +5,7 @@
 //! the original.
 
 /// The text with everything blanked that is no code.
-pub fn code_only(text: &str) -> String {
+pub(crate) fn code_only(text: &str) -> String {
     let bytes = text.as_bytes();
     let mut out = bytes.to_vec();
     let mut at = 0;
@@ -117,13 +117,13 @@ fn blank(bytes: &mut [u8]) {
 }
 
 /// Whether the byte is part of an identifier. Bytes above ASCII count: they are rare in code.
-pub fn is_word(byte: u8) -> bool {
+pub(crate) fn is_word(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || byte == b'_' || byte >= 0x80
 }
 
 /// Every place in the code where this text stands as a whole word, as far as its own first and last
 /// bytes are word bytes: `unsafe` is not found in `unsafe_code`, `dbg!(` is found in `x=dbg!(1)`.
-pub fn find_words<'a>(code: &'a str, word: &'a str) -> impl Iterator<Item = usize> + 'a {
+pub(crate) fn find_words<'a>(code: &'a str, word: &'a str) -> impl Iterator<Item = usize> + 'a {
     let bytes = code.as_bytes();
     let edge = |byte: Option<&u8>| byte.is_none_or(|byte| !is_word(*byte));
     let word_bytes = word.as_bytes();

@@ -13,7 +13,7 @@ const ONE_CONCEPT: &[&str] = &["Grant", "Tone"];
 const NOT_COUNTED: &[&str] = &["/tests", "/simulation.rs", "/worlds.rs", "/no_"];
 
 /// Names that several types have.
-pub fn check(tree: &Tree) -> Findings {
+pub(crate) fn check(tree: &Tree) -> Findings {
     let mut declared = BTreeMap::<&str, Vec<&str>>::new();
     let counts = |file: &&File| !NOT_COUNTED.iter().any(|part| file.path.contains(part));
     for file in tree.source().filter(counts) {

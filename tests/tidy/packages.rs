@@ -10,7 +10,7 @@ use crate::tree::Tree;
 const GUIDE: &str = "docs/embedding.md";
 
 /// Manifests that are not ready for a registry, and pages without the guide's dependency line.
-pub fn check(tree: &Tree, root: &Path) -> Findings {
+pub(crate) fn check(tree: &Tree, root: &Path) -> Findings {
     let mut findings = Vec::new();
     for manifest in tree.files().filter(|file| file.path.ends_with("Cargo.toml")) {
         let path = &manifest.path;

@@ -4,7 +4,7 @@ use crate::mask::is_word;
 
 /// A path as it is written, and its place.
 #[derive(Debug, PartialEq)]
-pub struct Named {
+pub(crate) struct Named {
     /// `["crate", "stack", "Stack"]`.
     pub path: Vec<String>,
     /// Byte in the file.
@@ -13,14 +13,14 @@ pub struct Named {
 
 /// The module that a file is, with its crate first: `["tor", "stack"]` for
 /// `crates/tor/src/stack.rs`.
-pub fn module_of(path: &str) -> Vec<String> {
+pub(crate) fn module_of(path: &str) -> Vec<String> {
     let inner = path.trim_start_matches("crates/").replace("/src/", "/");
     let inner = inner.trim_end_matches(".rs").trim_end_matches("/lib");
     inner.split('/').map(str::to_owned).collect()
 }
 
 /// Returns the names of the path that begins here, and the byte after the last one.
-pub fn path_at(code: &str, mut at: usize) -> (Vec<String>, usize) {
+pub(crate) fn path_at(code: &str, mut at: usize) -> (Vec<String>, usize) {
     let mut path = Vec::new();
     let mut path_end = at;
     while let Some((word, end)) = word_at(code, at) {
@@ -36,7 +36,7 @@ pub fn path_at(code: &str, mut at: usize) -> (Vec<String>, usize) {
 
 /// Unfolds the groups of the `use` whose paths begin here. Returns each path with the name that it
 /// binds, which is `*` for a glob.
-pub fn unfold(code: &str, at: usize) -> Vec<(Named, String)> {
+pub(crate) fn unfold(code: &str, at: usize) -> Vec<(Named, String)> {
     let mut found = Vec::new();
     unfold_below(code, skip_space(code, at), &[], &mut found);
     found
@@ -79,7 +79,7 @@ fn group_members(code: &str, open: usize) -> Vec<usize> {
 }
 
 /// From the opening to the closing brace of each `mod name { ... }` in the file.
-pub fn inline_modules(code: &str) -> Vec<(usize, usize)> {
+pub(crate) fn inline_modules(code: &str) -> Vec<(usize, usize)> {
     let mut modules = Vec::new();
     for at in crate::mask::find_words(code, "mod") {
         let Some((_, end)) = word_at(code, skip_space(code, at + 3)) else { continue };
@@ -92,7 +92,7 @@ pub fn inline_modules(code: &str) -> Vec<(usize, usize)> {
 }
 
 /// The byte after the brace that closes the block which opens at `open`.
-pub fn block_end(code: &str, open: usize) -> usize {
+pub(crate) fn block_end(code: &str, open: usize) -> usize {
     let mut depth = 0_usize;
     for (offset, byte) in code[open..].bytes().enumerate() {
         match byte {
@@ -108,13 +108,13 @@ pub fn block_end(code: &str, open: usize) -> usize {
 }
 
 /// The word that begins here, and where it ends.
-pub fn word_at(code: &str, at: usize) -> Option<(&str, usize)> {
+pub(crate) fn word_at(code: &str, at: usize) -> Option<(&str, usize)> {
     let length = code[at..].bytes().take_while(|byte| is_word(*byte)).count();
     (length > 0).then(|| (&code[at..at + length], at + length))
 }
 
 /// The next byte that is no white space.
-pub fn skip_space(code: &str, at: usize) -> usize {
+pub(crate) fn skip_space(code: &str, at: usize) -> usize {
     at + code[at..].bytes().take_while(u8::is_ascii_whitespace).count()
 }
 

@@ -10,7 +10,7 @@ const HEADER_LINES: usize = 3;
 const READ_IN: &[&str] = &["scripts/lib.sh", "scripts/demo-cluster.sh"];
 
 /// Scripts that do not keep the rules.
-pub fn check(tree: &Tree) -> Findings {
+pub(crate) fn check(tree: &Tree) -> Findings {
     let mut findings = Vec::new();
     let folders = ["scripts/", ".ci/"];
     for file in tree.files().filter(|file| folders.iter().any(|dir| file.path.starts_with(dir))) {

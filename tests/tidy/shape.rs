@@ -13,7 +13,7 @@ const LINE_COLUMNS_MAX: usize = 100;
 const LONG_FILES: &[(&str, usize)] = &[];
 
 /// Files whose shape is wrong.
-pub fn check(tree: &Tree) -> Findings {
+pub(crate) fn check(tree: &Tree) -> Findings {
     let mut findings = check_files(tree);
     for (path, lines) in LONG_FILES {
         let now = tree.get(path).map_or(0, |file| file.text.lines().count());

@@ -6,7 +6,7 @@ use crate::Findings;
 use crate::tree::Tree;
 
 /// The types of the status that `src/lib.rs` omits from its module `status`.
-pub fn check(tree: &Tree) -> Findings {
+pub(crate) fn check(tree: &Tree) -> Findings {
     let folders = ["crates/status/", "crates/types/"];
     let files = tree.source().filter(|file| folders.iter().any(|it| file.path.starts_with(it)));
     let source: String = files.map(|file| file.code.as_str()).collect();

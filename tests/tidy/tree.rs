@@ -12,14 +12,14 @@ use crate::mask;
 const SKIPPED_FOLDERS: &[&str] = &["target", ".git", "corpus", "node_modules"];
 
 /// Folders whose files are the program.
-pub const SOURCES: &[&str] = &["src/", "crates/"];
+pub(crate) const SOURCES: &[&str] = &["src/", "crates/"];
 
 /// Endings of files that are read.
 const TEXT_ENDINGS: &[&str] = &["rs", "md", "toml", "sh", "yml", "yaml", "svg", "service", "conf"];
 
 /// One file.
 #[derive(Debug)]
-pub struct File {
+pub(crate) struct File {
     /// Path below the root, with `/`.
     pub path: String,
     /// The text as it stands.
@@ -33,26 +33,26 @@ pub struct File {
 
 impl File {
     /// The line, counted from 1, in which the byte stands.
-    pub fn line_of(&self, offset: usize) -> usize {
+    pub(crate) fn line_of(&self, offset: usize) -> usize {
         self.text.as_bytes()[..offset].iter().filter(|byte| **byte == b'\n').count() + 1
     }
 
     /// `path:line`, as editors understand it.
-    pub fn place(&self, offset: usize) -> String {
+    pub(crate) fn place(&self, offset: usize) -> String {
         format!("{}:{}", self.path, self.line_of(offset))
     }
 }
 
 /// Files by path.
 #[derive(Debug, Default)]
-pub struct Tree {
+pub(crate) struct Tree {
     /// By path, so that findings come in a stable order.
     files: BTreeMap<String, File>,
 }
 
 impl Tree {
     /// Every text of this repository, read once for all tests.
-    pub fn of_this_repository() -> &'static Tree {
+    pub(crate) fn of_this_repository() -> &'static Tree {
         static TREE: OnceLock<Tree> = OnceLock::new();
         TREE.get_or_init(|| {
             let root =
@@ -64,7 +64,7 @@ impl Tree {
     }
 
     /// An example: paths with their text. Scripts in it count as executable.
-    pub fn of(files: &[(&str, &str)]) -> Tree {
+    pub(crate) fn of(files: &[(&str, &str)]) -> Tree {
         let mut tree = Tree::default();
         for (path, text) in files {
             tree.add(path, (*text).to_owned(), true);
@@ -73,33 +73,33 @@ impl Tree {
     }
 
     /// All files.
-    pub fn files(&self) -> impl Iterator<Item = &File> {
+    pub(crate) fn files(&self) -> impl Iterator<Item = &File> {
         self.files.values()
     }
 
     /// The Rust files.
-    pub fn rust(&self) -> impl Iterator<Item = &File> {
+    pub(crate) fn rust(&self) -> impl Iterator<Item = &File> {
         self.files().filter(|file| file.path.ends_with(".rs"))
     }
 
     /// The Rust files of the libraries and the binary.
-    pub fn source(&self) -> impl Iterator<Item = &File> {
+    pub(crate) fn source(&self) -> impl Iterator<Item = &File> {
         let is_source = |path: &str| SOURCES.iter().any(|source| path.starts_with(source));
         self.rust().filter(move |file| is_source(&file.path) && file.path.contains("src/"))
     }
 
     /// The Markdown files.
-    pub fn markdown(&self) -> impl Iterator<Item = &File> {
+    pub(crate) fn markdown(&self) -> impl Iterator<Item = &File> {
         self.files().filter(|file| file.path.ends_with(".md"))
     }
 
     /// The file of that path.
-    pub fn get(&self, path: &str) -> Option<&File> {
+    pub(crate) fn get(&self, path: &str) -> Option<&File> {
         self.files.get(path)
     }
 
     /// Whether a file or a folder of that path was read.
-    pub fn has(&self, path: &str) -> bool {
+    pub(crate) fn has(&self, path: &str) -> bool {
         let folder = format!("{}/", path.trim_end_matches('/'));
         self.files.contains_key(path) || self.files.keys().any(|other| other.starts_with(&folder))
     }

@@ -114,7 +114,7 @@ const fn ban(
 }
 
 /// Banned words in code; comments and literals may name them.
-pub fn check(tree: &Tree) -> Findings {
+pub(crate) fn check(tree: &Tree) -> Findings {
     let mut findings = Vec::new();
     for file in tree.rust() {
         for (ban, part) in bans() {
@@ -139,7 +139,7 @@ pub fn check(tree: &Tree) -> Findings {
 }
 
 /// Whether this place is part of a test: under `tests/`, in a `tests.rs`, or in a `mod tests`.
-pub fn is_test(file: &File, at: usize) -> bool {
+pub(crate) fn is_test(file: &File, at: usize) -> bool {
     let of_tests = file.path.starts_with("tests/") || file.path.ends_with("/tests.rs");
     of_tests || inline_modules(&file.code).iter().any(|(from, to)| (*from..*to).contains(&at))
 }

@@ -20,24 +20,24 @@ const _: () = assert!(READ_BYTES <= PERIOD_BYTES);
 
 /// Random bytes without end.
 #[derive(Clone)]
-pub struct Content(Arc<[u8]>);
+pub(crate) struct Content(Arc<[u8]>);
 
 impl Content {
-    pub fn random() -> Content {
+    pub(crate) fn random() -> Content {
         let mut period = vec![0; PERIOD_BYTES];
         rand::rng().fill_bytes(&mut period);
         Content(period.repeat(2).into())
     }
 
     /// `length` bytes from `offset` on, but no more than one period.
-    pub fn at(&self, offset: u64, length: u64) -> &[u8] {
+    pub(crate) fn at(&self, offset: u64, length: u64) -> &[u8] {
         let period = PERIOD_BYTES as u64;
         &self.0[(offset % period) as usize..][..length.min(period) as usize]
     }
 }
 
 /// Start it, and tell where it listens.
-pub fn start(content: Content) -> io::Result<SocketAddr> {
+pub(crate) fn start(content: Content) -> io::Result<SocketAddr> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
     let listener = runtime.block_on(async {
         let socket = TcpSocket::new_v4()?;

@@ -28,7 +28,7 @@ const ED25519: &[u8] = &[6, 3, 0x2b, 0x65, 0x70];
 const RSA: &[u8] = &[6, 9, 0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1, 1, 5, 0];
 
 /// One relay's keys.
-pub struct Identity {
+pub(crate) struct Identity {
     rsa: RsaPrivateKey,
     rsa_der: Vec<u8>,
     ed25519: Keypair,
@@ -37,7 +37,7 @@ pub struct Identity {
 }
 
 /// The server's side of TLS.
-pub struct Tls {
+pub(crate) struct Tls {
     pub config: Arc<ServerConfig>,
     certificate_digest: [u8; 32],
 }
@@ -45,7 +45,7 @@ pub struct Tls {
 impl Identity {
     /// So many, in the order of a consensus. The RSA keys differ in their exponents alone, since
     /// primes for thousands would take minutes.
-    pub fn generate(count: usize) -> Result<Vec<Identity>> {
+    pub(crate) fn generate(count: usize) -> Result<Vec<Identity>> {
         let first = KeyPair::generate(&mut rand::rng())?;
         let primes = first.as_key().primes();
         let key = |exponent: u32| {
@@ -64,7 +64,7 @@ impl Identity {
     }
 
     /// The body of CERTS. The Ed25519 identity is its own signing key.
-    pub fn certs(&self, tls: &Tls) -> Result<Vec<u8>> {
+    pub(crate) fn certs(&self, tls: &Tls) -> Result<Vec<u8>> {
         let (id, expires) = (Ed25519Identity::new(self.ed25519_id), SystemTime::now() + LIFETIME);
         let signed = |kind: CertType, key: CertifiedKey| {
             let mut builder = Ed25519Cert::builder();
@@ -94,7 +94,7 @@ impl Identity {
 }
 
 impl Tls {
-    pub fn new() -> Result<Tls> {
+    pub(crate) fn new() -> Result<Tls> {
         let key = Keypair::generate(&mut rand::rng());
         let certificate = x509(ED25519, key.verifying_key().as_bytes());
         let certificate_digest = Sha256::digest(&certificate).into();

@@ -16,7 +16,7 @@ use rustbalance_circuit::cell::{BODY_AT, CELL_BYTES, COMMAND_AT, Cell};
 
 const BLOCK_BYTES: usize = 16;
 /// Where a cell's right part begins.
-pub const RIGHT_AT: usize = BODY_AT + BLOCK_BYTES;
+pub(crate) const RIGHT_AT: usize = BODY_AT + BLOCK_BYTES;
 const RIGHT_BYTES: usize = CELL_BYTES - RIGHT_AT;
 /// Blocks of the PRF's output that go to the right part; new keys follow them.
 const RIGHT_BLOCKS: usize = RIGHT_BYTES.div_ceil(BLOCK_BYTES);
@@ -24,14 +24,14 @@ const RIGHT_BLOCKS: usize = RIGHT_BYTES.div_ceil(BLOCK_BYTES);
 const SEED_BLOCKS: usize = 5;
 const NONCE: usize = 4;
 /// Bytes of the keys and the nonce of one direction.
-pub const SEED_BYTES: usize = SEED_BLOCKS * BLOCK_BYTES;
+pub(crate) const SEED_BYTES: usize = SEED_BLOCKS * BLOCK_BYTES;
 /// The bits of the PRF's first counter that are zero.
 const COUNTER_BITS: u8 = 0x3f;
 /// Cells whose key streams are computed in one call, which fills the vectors of `aes`.
 const GROUP_CELLS: usize = 8;
 
 /// The state of one direction.
-pub struct Cgo {
+pub(crate) struct Cgo {
     seed: [Block; SEED_BLOCKS],
     /// T'.
     tweak: Block,
@@ -49,21 +49,21 @@ struct Ciphers {
 
 impl Cgo {
     /// Takes the first [`SEED_BYTES`] of `keys`.
-    pub fn new(keys: &[u8]) -> Cgo {
+    pub(crate) fn new(keys: &[u8]) -> Cgo {
         let mut seed = [Block::default(); SEED_BLOCKS];
         Block::slice_as_flattened_mut(&mut seed).copy_from_slice(&keys[..SEED_BYTES]);
         Cgo { seed, tweak: Block::default(), ciphers: None }
     }
 
     /// Authenticates a cell of this hop, and adds the layer.
-    pub fn originate(&mut self, cell: &mut Cell) {
+    pub(crate) fn originate(&mut self, cell: &mut Cell) {
         cell[BODY_AT..RIGHT_AT].copy_from_slice(&self.seed[NONCE]);
         self.pass(slice::from_mut(cell));
         self.update();
     }
 
     /// Removes the layer, and returns whether a cell is for this hop. Cells after it are garbage.
-    pub fn receive(&mut self, cells: &mut [Cell]) -> bool {
+    pub(crate) fn receive(&mut self, cells: &mut [Cell]) -> bool {
         self.pass(cells);
         let is_own = cells.iter().any(|cell| cell[BODY_AT..RIGHT_AT] == self.seed[NONCE][..]);
         if is_own {
@@ -73,7 +73,7 @@ impl Cgo {
     }
 
     /// UIV+ encryption of each cell.
-    pub fn pass(&mut self, cells: &mut [Cell]) {
+    pub(crate) fn pass(&mut self, cells: &mut [Cell]) {
         if cells.len() >= GROUP_CELLS {
             self.ciphers.get_or_insert_with(|| Box::new(Ciphers::new(&self.seed)));
         }

@@ -31,7 +31,7 @@ const FRESH_HOURS: u32 = 3;
 const BLINDED_KEY_AT: usize = 44;
 
 /// A relay of the consensus.
-pub struct Relay {
+pub(crate) struct Relay {
     pub identity: Identity,
     pub address: SocketAddrV4,
     pub onion_key: [u8; 32],
@@ -40,7 +40,7 @@ pub struct Relay {
 }
 
 /// An introduction point of a descriptor.
-pub struct Point {
+pub(crate) struct Point {
     pub auth_key: [u8; 32],
     pub ntor_key: [u8; 32],
     pub subcredential: [u8; 32],
@@ -48,7 +48,7 @@ pub struct Point {
 }
 
 /// All documents.
-pub struct Directory {
+pub(crate) struct Directory {
     pub relays: Vec<Relay>,
     pub onion_keys: OnionKeys,
     valid_after: SystemTime,
@@ -64,7 +64,7 @@ pub struct Directory {
 
 impl Directory {
     /// A consensus that is fresh for two hours at least. Either all relays offer CGO, or none.
-    pub fn new(
+    pub(crate) fn new(
         relays: Vec<(Identity, SocketAddrV4)>,
         has_cgo: bool,
         parameters: &str,
@@ -113,7 +113,7 @@ impl Directory {
     }
 
     /// The `[arti]` tables of a service that knows this network and no other.
-    pub fn arti_tables(&self) -> String {
+    pub(crate) fn arti_tables(&self) -> String {
         let cache = |Relay { identity, address, .. }: &Relay| {
             let rsa = RsaIdentity::from(identity.rsa_id).as_hex_upper();
             let ed = STANDARD_NO_PAD.encode(identity.ed25519_id);
@@ -129,7 +129,7 @@ impl Directory {
     }
 
     /// The answer to an HTTP request; `None` while the request is not whole.
-    pub fn answer(&mut self, request: &[u8]) -> Option<Vec<u8>> {
+    pub(crate) fn answer(&mut self, request: &[u8]) -> Option<Vec<u8>> {
         let (head, body) = str::from_utf8(request).ok()?.split_once("\r\n\r\n")?;
         let length = |line: &str| {
             line.to_ascii_lowercase().strip_prefix("content-length:")?.trim().parse::<usize>().ok()
@@ -145,7 +145,7 @@ impl Directory {
     }
 
     /// The points and the puzzle that a service has published for the consensus's time period.
-    pub fn descriptor(&self, onion: &str) -> Result<(Vec<Point>, Option<Puzzle>)> {
+    pub(crate) fn descriptor(&self, onion: &str) -> Result<(Vec<Point>, Option<Puzzle>)> {
         let id: HsId = onion.parse().context("this is no onion address")?;
         let period = TimePeriod::new(24 * HOUR, self.valid_after, 12 * FRESH_HOURS * HOUR)?;
         let (blinded, subcredential) = HsIdKey::try_from(id)?.compute_blinded_key(period)?;

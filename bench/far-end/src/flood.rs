@@ -23,7 +23,7 @@ use crate::directory::{Point, Relay};
 use crate::user::{introduction_header, introduction_plaintext};
 
 /// The cookies of a flood begin with these bytes.
-pub const COOKIE_PREFIX: &[u8] = b"flood...";
+pub(crate) const COOKIE_PREFIX: &[u8] = b"flood...";
 
 const PROTOID: &[u8] = b"tor-hs-ntor-curve25519-sha3-256-1";
 /// The length to which clients pad the encrypted part.
@@ -34,7 +34,7 @@ const EFFORT_MIN: u32 = 8;
 /// What the messages of a flood have for a solution.
 #[derive(Clone, Copy, Default, Deserialize, PartialEq, Eq)]
 #[serde(rename_all = "snake_case")]
-pub enum FloodKind {
+pub(crate) enum FloodKind {
     #[default]
     Unpaid,
     /// One that passes the test of the suggested effort, and fails Equi-X.
@@ -42,13 +42,13 @@ pub enum FloodKind {
 }
 
 /// A descriptor's puzzle.
-pub struct Puzzle {
+pub(crate) struct Puzzle {
     pub instance: Instance,
     pub effort: u32,
 }
 
 /// The message for one point, without its MAC.
-pub struct FloodMessage {
+pub(crate) struct FloodMessage {
     pub auth_key: [u8; 32],
     body: Vec<u8>,
     /// The place of the cookie's bytes after the prefix.
@@ -58,13 +58,13 @@ pub struct FloodMessage {
 
 impl Puzzle {
     /// Returns the extension of a client that has solved the puzzle.
-    pub fn solve(&self) -> Result<Vec<u8>> {
+    pub(crate) fn solve(&self) -> Result<Vec<u8>> {
         let input = SolverInput::new(self.instance.clone(), self.effort.max(EFFORT_MIN).into());
         Ok(extension(&input.solve(&mut rand::rng()).run()?))
     }
 
     /// Returns the extension of [`FloodKind::Forged`].
-    pub fn forge(&self) -> Result<Vec<u8>> {
+    pub(crate) fn forge(&self) -> Result<Vec<u8>> {
         let verifier = Verifier::new(self.instance.clone());
         let effort = self.effort.max(EFFORT_MIN).into();
         loop {
@@ -83,7 +83,11 @@ impl Puzzle {
 impl FloodMessage {
     /// Names `relay` as the rendezvous point (rend-spec, "Introduction handshake encryption
     /// requirements").
-    pub fn new(point: &Point, relay: &Relay, solution: Option<&[u8]>) -> Result<FloodMessage> {
+    pub(crate) fn new(
+        point: &Point,
+        relay: &Relay,
+        solution: Option<&[u8]>,
+    ) -> Result<FloodMessage> {
         let secret = StaticSecret::from(rand::random::<[u8; 32]>());
         let public = PublicKey::from(&secret);
         let shared = secret.diffie_hellman(&point.ntor_key.into());
@@ -109,7 +113,7 @@ impl FloodMessage {
     }
 
     /// Returns an INTRODUCE2 with a new cookie: any bytes of a stream cipher decrypt.
-    pub fn next(&mut self) -> Vec<u8> {
+    pub(crate) fn next(&mut self) -> Vec<u8> {
         self.body[self.cookie_at..][..12].copy_from_slice(&rand::random::<[u8; 12]>());
         [&self.body[..], hs_mac(&self.mac_key, &self.body).as_ref()].concat()
     }
@@ -117,7 +121,7 @@ impl FloodMessage {
 
 /// Returns the mean time of one X25519 agreement by the service's code. The least one would be
 /// faster than any that a service makes on a shared host.
-pub fn agreement_time(span: Duration) -> Duration {
+pub(crate) fn agreement_time(span: Duration) -> Duration {
     let keys = IntroductionKeys { auth_key: &[1; 32], secret: &[2; 32], public: &[3; 32] };
     let messages = [EncryptedIntroduction { point: keys, header: &[], encrypted: &[9; 64] }];
     let backend = CipherBackend::detect();

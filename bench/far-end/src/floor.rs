@@ -24,7 +24,7 @@ const TIMED_BATCHES: usize = 4;
 const RECORD_BYTES: usize = 16 * 1024;
 
 /// Measures each part for `span`. Returns the parts and their sum, in ns for a byte of payload.
-pub fn measure(span: Duration) -> Result<Value> {
+pub(crate) fn measure(span: Duration) -> Result<Value> {
     let cells = cells(span)?;
     let tls = tls(span)?;
     let sockets = sockets(span)?;

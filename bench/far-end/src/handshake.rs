@@ -14,7 +14,7 @@ use crate::layer::Layer;
 use crate::onion_keys::{BASE_POINT, OnionKeys};
 
 /// DATA cells for each SENDME: the default of `cc_sendme_inc`.
-pub const SENDME_CELLS: u8 = 31;
+pub(crate) const SENDME_CELLS: u8 = 31;
 
 const PROTOID: &[u8] = b"ntor3-curve25519-sha3_256-1";
 /// `ENCAP(VER)`.
@@ -26,7 +26,7 @@ const CC_RESPONSE: u8 = 2;
 const CGO_REQUEST: [u8; 4] = [3, 2, 2, 6];
 
 /// Answer `htype | hlen | hdata` with `hlen | hdata`.
-pub fn answer(request: &[u8], onion_keys: &OnionKeys) -> Result<(Vec<u8>, Layer)> {
+pub(crate) fn answer(request: &[u8], onion_keys: &OnionKeys) -> Result<(Vec<u8>, Layer)> {
     let request = request.strip_prefix(&TYPE_NTOR_V3).context("a handshake is not ntor-v3")?;
     let (length, data) = request.split_first_chunk().context("a handshake has no length")?;
     let data = data.get(..u16::from_be_bytes(*length).into()).unwrap_or_default();
@@ -57,7 +57,7 @@ pub fn answer(request: &[u8], onion_keys: &OnionKeys) -> Result<(Vec<u8>, Layer)
 }
 
 /// Answer the 20 bytes of a CREATE_FAST.
-pub fn answer_fast(x: &[u8]) -> (Vec<u8>, Layer) {
+pub(crate) fn answer_fast(x: &[u8]) -> (Vec<u8>, Layer) {
     let y: [u8; 20] = rand::random();
     let block = |index: u8| Sha1::default().chain(x).chain(y).chain([index]).finalize_fixed();
     let keys: Vec<u8> = (0..5).flat_map(block).collect();
@@ -65,7 +65,7 @@ pub fn answer_fast(x: &[u8]) -> (Vec<u8>, Layer) {
 }
 
 /// `Db | Df | Kb | Kf` from `Df | Db | Kf | Kb`: with these the engine's layers are the other side.
-pub fn mirrored<const BYTES: usize>(keys: &[u8], digest_bytes: usize) -> [u8; BYTES] {
+pub(crate) fn mirrored<const BYTES: usize>(keys: &[u8], digest_bytes: usize) -> [u8; BYTES] {
     let mut keys: [u8; BYTES] = *keys.first_chunk().expect("the caller has expanded enough");
     let (digests, ciphers) = keys.split_at_mut(2 * digest_bytes);
     digests.rotate_left(digest_bytes);

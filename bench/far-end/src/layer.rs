@@ -13,30 +13,30 @@ use crate::handshake::mirrored;
 use crate::relay::BEGIN_DIR;
 
 /// Bytes of a stream that a cell of either format holds.
-pub const STREAM_DATA_BYTES_MAX: usize = CELL_BYTES - RIGHT_AT - 5;
+pub(crate) const STREAM_DATA_BYTES_MAX: usize = CELL_BYTES - RIGHT_AT - 5;
 
 /// A relay's keys for one circuit.
-pub enum Layer {
+pub(crate) enum Layer {
     Tor1(RelayLayer),
     Cgo { forward: Box<Cgo>, backward: Box<Cgo> },
 }
 
 impl Layer {
-    pub fn tor1(keys: &[u8]) -> Layer {
+    pub(crate) fn tor1(keys: &[u8]) -> Layer {
         Layer::Tor1(RelayLayer::tor1(CipherBackend::detect(), &mirrored(keys, 20)))
     }
 
-    pub fn cgo(keys: &[u8]) -> Layer {
+    pub(crate) fn cgo(keys: &[u8]) -> Layer {
         let [forward, backward] = [0, SEED_BYTES].map(|at| Box::new(Cgo::new(&keys[at..])));
         Layer::Cgo { forward, backward }
     }
 
-    pub fn is_cgo(&self) -> bool {
+    pub(crate) fn is_cgo(&self) -> bool {
         matches!(self, Layer::Cgo { .. })
     }
 
     /// Removes this layer from the service's cells, and returns whether one is for this hop.
-    pub fn remove(&mut self, cells: &mut [Cell]) -> bool {
+    pub(crate) fn remove(&mut self, cells: &mut [Cell]) -> bool {
         match self {
             Layer::Tor1(layer) => layer.decrypt(cells).is_some(),
             Layer::Cgo { forward, .. } => forward.receive(cells),
@@ -44,7 +44,7 @@ impl Layer {
     }
 
     /// Returns the message of a cell for this hop, or `None` if it is longer than the cell.
-    pub fn message<'a>(&self, cell: &'a Cell) -> Option<Message<'a>> {
+    pub(crate) fn message<'a>(&self, cell: &'a Cell) -> Option<Message<'a>> {
         if !self.is_cgo() {
             return Message::of_tor1(cell);
         }
@@ -56,7 +56,7 @@ impl Layer {
     }
 
     /// Returns a cell with a message of this hop, under this layer.
-    pub fn originate(&mut self, circuit: u32, message: Message<'_>) -> Cell {
+    pub(crate) fn originate(&mut self, circuit: u32, message: Message<'_>) -> Cell {
         match self {
             Layer::Tor1(layer) => {
                 let mut cell = message.cell(circuit, false, &mut rand::rng());
@@ -78,7 +78,7 @@ impl Layer {
 }
 
 /// Adds the layers of a path, which begins with the guard, to cells for the service.
-pub fn add_all(path: &mut [Layer], cells: &mut [Cell]) {
+pub(crate) fn add_all(path: &mut [Layer], cells: &mut [Cell]) {
     for layer in path.iter_mut().rev() {
         match layer {
             Layer::Tor1(layer) => layer.encrypt(cells),

@@ -19,7 +19,7 @@ const CERTS: u8 = 129;
 const AUTH_CHALLENGE: u8 = 130;
 
 /// A connection from the service to one relay.
-pub struct Link {
+pub(crate) struct Link {
     socket: TcpStream,
     tls: ServerConnection,
     /// The answer to VERSIONS, until that has come.
@@ -34,7 +34,7 @@ pub struct Link {
 }
 
 impl Link {
-    pub fn new(socket: TcpStream, relay: &Relay, keys: &Tls) -> Result<Link> {
+    pub(crate) fn new(socket: TcpStream, relay: &Relay, keys: &Tls) -> Result<Link> {
         socket.set_nodelay(true)?;
         let mut tls = ServerConnection::new(Arc::clone(&keys.config))?;
         tls.set_buffer_limit(None);
@@ -55,7 +55,7 @@ impl Link {
 
     /// Read once through `room`, and append whole cells to `cells`; `false` if nothing has come.
     /// After an error the link is closed, and what was appended is garbage.
-    pub fn receive(&mut self, room: &mut [u8], cells: &mut Vec<u8>) -> io::Result<bool> {
+    pub(crate) fn receive(&mut self, room: &mut [u8], cells: &mut Vec<u8>) -> io::Result<bool> {
         let mut records = match self.socket.read(room) {
             Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(false),
             read => &room[..read?],
@@ -90,12 +90,12 @@ impl Link {
     }
 
     /// Whether the socket has taken all cells of the last [`Link::flush`].
-    pub fn is_flushed(&self) -> bool {
+    pub(crate) fn is_flushed(&self) -> bool {
         !self.tls.wants_write()
     }
 
     /// Send as much as the socket takes.
-    pub fn flush(&mut self) -> io::Result<()> {
+    pub(crate) fn flush(&mut self) -> io::Result<()> {
         self.tls.writer().write_all(&self.outgoing)?;
         self.outgoing.clear();
         while self.tls.wants_write() {
@@ -109,7 +109,7 @@ impl Link {
 }
 
 /// A cell whose body begins with `body`.
-pub fn fixed(circuit: u32, command: u8, body: &[u8]) -> cell::Cell {
+pub(crate) fn fixed(circuit: u32, command: u8, body: &[u8]) -> cell::Cell {
     let mut cell = cell::empty(circuit, command);
     cell[BODY_AT..][..body.len()].copy_from_slice(body);
     cell

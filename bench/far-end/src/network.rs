@@ -17,7 +17,7 @@ use mio::{Events, Interest, Poll, Token, Waker};
 use rustbalance_circuit::cell::{self, BODY_AT, CELL_BYTES, COMMAND_AT, Cell, command};
 use slab::Slab;
 
-pub use self::flood::FloodPlan;
+pub(crate) use self::flood::FloodPlan;
 use crate::backend::Content;
 use crate::certificates::{Identity, Tls};
 use crate::directory::Directory;
@@ -39,7 +39,7 @@ const BATCH_BYTES: usize = 192 * 1024;
 const WAKER: Token = Token(usize::MAX);
 
 /// Relays and clients.
-pub struct Network {
+pub(crate) struct Network {
     poll: Poll,
     events: Events,
     /// One for each relay of the directory.
@@ -61,7 +61,12 @@ pub struct Network {
 
 impl Network {
     /// Relays on addresses of loopback, in 250 subnets, with these consensus `parameters`.
-    pub fn new(count: usize, has_cgo: bool, parameters: &str, content: Content) -> Result<Network> {
+    pub(crate) fn new(
+        count: usize,
+        has_cgo: bool,
+        parameters: &str,
+        content: Content,
+    ) -> Result<Network> {
         let poll = Poll::new()?;
         let (mut listeners, mut relays) = (Vec::new(), Vec::new());
         for (index, identity) in Identity::generate(count)?.into_iter().enumerate() {
@@ -90,27 +95,27 @@ impl Network {
     }
 
     /// What ends the wait of [`Network::turn`].
-    pub fn waker(&self) -> Result<Waker> {
+    pub(crate) fn waker(&self) -> Result<Waker> {
         Ok(Waker::new(self.poll.registry(), WAKER)?)
     }
 
-    pub fn arti_tables(&self) -> String {
+    pub(crate) fn arti_tables(&self) -> String {
         self.directory.arti_tables()
     }
 
-    pub fn link_count(&self) -> usize {
+    pub(crate) fn link_count(&self) -> usize {
         self.links.len()
     }
 
     /// All but the first `keep` users close their circuits, in the next turn.
-    pub fn leave(&mut self, keep: usize) {
+    pub(crate) fn leave(&mut self, keep: usize) {
         for (link, circuit) in self.users.leave(keep) {
             self.links[link].circuits.remove(&circuit);
         }
     }
 
     /// Write, wait no longer than `until`, and handle what has come.
-    pub fn turn(&mut self, until: Option<Instant>) -> Result<()> {
+    pub(crate) fn turn(&mut self, until: Option<Instant>) -> Result<()> {
         let due = self.users.send_delayed();
         self.flush()?;
         self.wait(due.into_iter().chain(until).min())?;

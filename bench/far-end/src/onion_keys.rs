@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use curve25519_dalek::MontgomeryPoint;
 
 /// The curve's base point: u = 9 (RFC 7748, section 4.1).
-pub const BASE_POINT: [u8; 32] = {
+pub(crate) const BASE_POINT: [u8; 32] = {
     let mut key = [0; 32];
     key[0] = 9;
     key
@@ -14,11 +14,11 @@ pub const BASE_POINT: [u8; 32] = {
 
 /// The private key of each public one.
 #[derive(Default)]
-pub struct OnionKeys(HashMap<[u8; 32], usize>);
+pub(crate) struct OnionKeys(HashMap<[u8; 32], usize>);
 
 impl OnionKeys {
     /// Returns a public key that no other relay has.
-    pub fn generate(&mut self) -> [u8; 32] {
+    pub(crate) fn generate(&mut self) -> [u8; 32] {
         let secret = self.0.len() + 2;
         let public = multiply(&BASE_POINT, secret);
         self.0.insert(public, secret);
@@ -26,7 +26,7 @@ impl OnionKeys {
     }
 
     /// Returns the secret that the relay with `onion_key` shares with `public`.
-    pub fn agree(&self, onion_key: &[u8], public: &[u8]) -> Option<[u8; 32]> {
+    pub(crate) fn agree(&self, onion_key: &[u8], public: &[u8]) -> Option<[u8; 32]> {
         Some(multiply(public.first_chunk()?, *self.0.get(onion_key)?))
     }
 }

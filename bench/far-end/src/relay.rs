@@ -13,17 +13,17 @@ use crate::handshake;
 use crate::layer::{self, Layer, STREAM_DATA_BYTES_MAX};
 
 const DROP: u8 = 10;
-pub const BEGIN_DIR: u8 = 13;
+pub(crate) const BEGIN_DIR: u8 = 13;
 const ESTABLISH_INTRO: u8 = 32;
 const INTRO_ESTABLISHED: u8 = 38;
-pub const INTRODUCE2: u8 = 35;
+pub(crate) const INTRODUCE2: u8 = 35;
 
 /// The window of a stream without congestion control, and what a SENDME adds to it.
 const STREAM_WINDOW_CELLS: usize = 500;
 const STREAM_SENDME_CELLS: usize = 50;
 
 /// A circuit of a link.
-pub enum Circuit {
+pub(crate) enum Circuit {
     /// It ends at a relay.
     Relays(Box<Relays>),
     /// It ends at the user of this number.
@@ -31,14 +31,14 @@ pub enum Circuit {
 }
 
 /// The hops of a circuit. They send no SENDME: no request is as long as a window.
-pub struct Relays {
+pub(crate) struct Relays {
     id: u32,
     pub layers: Vec<Layer>,
     streams: HashMap<u16, DirectoryStream>,
 }
 
 /// What the service has made of a circuit's last hop.
-pub enum Role {
+pub(crate) enum Role {
     IntroductionPoint { auth_key: [u8; 32] },
     RendezvousPoint { cookie: [u8; 20], handshake: Vec<u8> },
 }
@@ -52,12 +52,12 @@ struct DirectoryStream {
 }
 
 impl Relays {
-    pub fn new(id: u32, first: Layer) -> Relays {
+    pub(crate) fn new(id: u32, first: Layer) -> Relays {
         Relays { id, layers: vec![first], streams: HashMap::new() }
     }
 
     /// Handle a relay cell, and append the answers to `out`.
-    pub fn receive(
+    pub(crate) fn receive(
         &mut self,
         mut cell: Cell,
         directory: &mut Directory,
@@ -107,7 +107,7 @@ impl Relays {
     }
 
     /// Append a message of the last hop to `out`.
-    pub fn send(&mut self, command: u8, stream: u16, data: &[u8], out: &mut Vec<u8>) {
+    pub(crate) fn send(&mut self, command: u8, stream: u16, data: &[u8], out: &mut Vec<u8>) {
         let (last, others) = self.layers.split_last_mut().expect("a circuit has a hop");
         let mut cell = last.originate(self.id, Message { command, stream, data });
         layer::add_all(others, slice::from_mut(&mut cell));

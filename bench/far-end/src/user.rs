@@ -32,7 +32,7 @@ const RECEIPT_BYTES: u64 = 16;
 const SENDME_HEADER: [u8; 3] = [1, 0, 20];
 
 /// All clients.
-pub struct Users {
+pub(crate) struct Users {
     content: Content,
     /// The users that wait for RENDEZVOUS1 and the instants when they began, by their cookies.
     introduced: HashMap<[u8; 20], (HsNtorClientState, Instant)>,
@@ -59,7 +59,7 @@ pub struct Users {
 }
 
 /// A new user's INTRODUCE2, which asks for congestion control.
-pub struct Introduction {
+pub(crate) struct Introduction {
     /// The key of its introduction point.
     pub auth_key: [u8; 32],
     pub body: Vec<u8>,
@@ -69,7 +69,7 @@ pub struct Introduction {
 
 /// The use of one stream, with its bytes.
 #[derive(Clone, Copy)]
-pub enum Request {
+pub(crate) enum Request {
     Download(u64),
     SlowDownload(u64, SlowPath),
     Upload(u64),
@@ -78,7 +78,7 @@ pub enum Request {
 /// A path with a bottleneck and a delay. The service sees both in the times of the SENDMEs.
 #[derive(Clone, Copy, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct SlowPath {
+pub(crate) struct SlowPath {
     round_trip_ms: u16,
     bytes_per_second: NonZeroU32,
 }
@@ -114,7 +114,11 @@ struct Transfer {
 
 impl Introduction {
     /// Names `relay` as the rendezvous point. `solution` is the extension of proof of work.
-    pub fn new(point: &Point, relay: &Relay, solution: Option<&[u8]>) -> Result<Introduction> {
+    pub(crate) fn new(
+        point: &Point,
+        relay: &Relay,
+        solution: Option<&[u8]>,
+    ) -> Result<Introduction> {
         let header = introduction_header(point);
         let cookie: [u8; 20] = rand::random();
         let plaintext = introduction_plaintext(&cookie, relay, solution);
@@ -126,12 +130,12 @@ impl Introduction {
 }
 
 /// Returns the part of an INTRODUCE2 that is not encrypted.
-pub fn introduction_header(point: &Point) -> Vec<u8> {
+pub(crate) fn introduction_header(point: &Point) -> Vec<u8> {
     [&[0; 20][..], &[2, 0, 32], &point.auth_key, &[0]].concat()
 }
 
 /// Returns the part that is encrypted, which asks for congestion control.
-pub fn introduction_plaintext(
+pub(crate) fn introduction_plaintext(
     cookie: &[u8; 20],
     relay: &Relay,
     solution: Option<&[u8]>,
@@ -145,7 +149,7 @@ pub fn introduction_plaintext(
 }
 
 impl Users {
-    pub fn new(content: Content) -> Users {
+    pub(crate) fn new(content: Content) -> Users {
         Users {
             content,
             introduced: HashMap::new(),
@@ -163,41 +167,41 @@ impl Users {
         }
     }
 
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.joined.len()
     }
 
     /// Returns the relay hops of each user's circuit.
-    pub fn paths(&self) -> impl Iterator<Item = &[Layer]> {
+    pub(crate) fn paths(&self) -> impl Iterator<Item = &[Layer]> {
         self.joined.iter().map(|user| &user.layers[..])
     }
 
     /// How many wait for the service: for RENDEZVOUS1, and for bytes.
-    pub fn waiting(&self) -> (usize, usize) {
+    pub(crate) fn waiting(&self) -> (usize, usize) {
         (self.introduced.len(), self.transfers)
     }
 
-    pub fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.waiting() == (0, 0) && self.delayed.is_empty()
     }
 
-    pub fn await_rendezvous(&mut self, introduction: Introduction, began: Instant) {
+    pub(crate) fn await_rendezvous(&mut self, introduction: Introduction, began: Instant) {
         self.introduced.insert(introduction.cookie, (introduction.state, began));
     }
 
     /// Ends every wait for RENDEZVOUS1, and returns their number.
-    pub fn give_up(&mut self) -> usize {
+    pub(crate) fn give_up(&mut self) -> usize {
         let count = self.introduced.len();
         self.given_up.extend(self.introduced.drain().map(|(cookie, _)| cookie));
         count
     }
 
-    pub fn has_given_up(&self, cookie: &[u8; 20]) -> bool {
+    pub(crate) fn has_given_up(&self, cookie: &[u8; 20]) -> bool {
         cookie.starts_with(COOKIE_PREFIX) || self.given_up.contains(cookie)
     }
 
     /// RENDEZVOUS1 has come: the user takes the circuit and fetches a page. Returns its number.
-    pub fn join(
+    pub(crate) fn join(
         &mut self,
         (cookie, handshake): ([u8; 20], &[u8]),
         (link, circuit): (usize, u32),
@@ -222,7 +226,7 @@ impl Users {
     }
 
     /// Begins a transfer, at a random place of the content.
-    pub fn begin(&mut self, number: usize, request: Request, began: Instant) -> Result<()> {
+    pub(crate) fn begin(&mut self, number: usize, request: Request, began: Instant) -> Result<()> {
         let user = self.joined.get_mut(number).with_context(|| format!("no user {number}"))?;
         let (up, down) = match request {
             Request::Download(bytes) | Request::SlowDownload(bytes, _) => (0, bytes),
@@ -249,7 +253,7 @@ impl Users {
     }
 
     /// Seals the delayed SENDMEs that are due. Returns when to call again.
-    pub fn send_delayed(&mut self) -> Option<Instant> {
+    pub(crate) fn send_delayed(&mut self) -> Option<Instant> {
         let now = Instant::now();
         let again = self.delayed.first().map(|(due, ..)| *due);
         while let Some(&(due, number, tag)) = self.delayed.first()
@@ -263,7 +267,7 @@ impl Users {
     }
 
     /// Close the circuits of all but the first `keep`; returns their links and IDs.
-    pub fn leave(&mut self, keep: usize) -> Vec<(usize, u32)> {
+    pub(crate) fn leave(&mut self, keep: usize) -> Vec<(usize, u32)> {
         let leaving = self.joined.drain(keep.min(self.joined.len())..);
         let leaving =
             leaving.inspect(|user| self.transfers -= usize::from(user.transfer.is_some()));
@@ -274,7 +278,7 @@ impl Users {
     }
 
     /// Handle cells of many users in one batch. `order` has a user and an index into `arrived`.
-    pub fn receive(&mut self, arrived: &[Cell], order: &mut [(usize, usize)]) -> Result<()> {
+    pub(crate) fn receive(&mut self, arrived: &[Cell], order: &mut [(usize, usize)]) -> Result<()> {
         if order.is_empty() {
             return Ok(());
         }

@@ -20,7 +20,7 @@ use rustbalance_load::{Browser, Circuits, Load, Plan, PlanError, Target, limits}
 /// the requests that had to wait meanwhile.
 #[derive(Parser, Debug)]
 #[command(name = "rb-load", version, after_long_help = AFTER_HELP, after_help = AFTER_HELP)]
-pub struct Arguments {
+pub(crate) struct Arguments {
     /// What to ask for: http://ADDRESS.onion[:PORT]/PATH
     pub url: Target,
 
@@ -134,7 +134,7 @@ cannot be reached, 70 a failure of this machine, 73 an output file cannot be mad
 
 /// When a client takes new circuits, on the command line.
 #[derive(Clone, Copy, Debug, ValueEnum)]
-pub enum CircuitsName {
+pub(crate) enum CircuitsName {
     /// A new SOCKS user name, and so new circuits, for each request
     Fresh,
     /// One SOCKS user name for each client, and its HTTP connection kept open
@@ -143,14 +143,14 @@ pub enum CircuitsName {
 
 /// A SHA-256.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Sha256([u8; 32]);
+pub(crate) struct Sha256([u8; 32]);
 
 impl Arguments {
     /// The plan.
     ///
     /// # Errors
     /// When it is out of bounds or contradicts itself.
-    pub fn plan(&self) -> Result<Plan, PlanError> {
+    pub(crate) fn plan(&self) -> Result<Plan, PlanError> {
         let every = self.every.unwrap_or(Duration::from_secs(10));
         let load = match (self.rate, self.hold) {
             (Some(rate), _) => Load::Open { rate },
@@ -179,7 +179,7 @@ impl Arguments {
     }
 
     /// The behaviour of the visitors, with `--browser`.
-    pub fn browser(&self) -> Option<Browser> {
+    pub(crate) fn browser(&self) -> Option<Browser> {
         self.browser.then(|| Browser {
             assets: self.asset.clone(),
             pages: self.pages,

@@ -13,7 +13,7 @@ const HEAD: &str =
 
 /// A file that is being written. The first error is kept for the end, as a run is worth more than
 /// its rows.
-pub struct Csv {
+pub(crate) struct Csv {
     file: BufWriter<File>,
     error: Option<io::Error>,
 }
@@ -23,14 +23,14 @@ impl Csv {
     ///
     /// # Errors
     /// When it exists or cannot be made.
-    pub fn create(path: &Path) -> io::Result<Csv> {
+    pub(crate) fn create(path: &Path) -> io::Result<Csv> {
         let mut file = BufWriter::new(File::create_new(path)?);
         writeln!(file, "{HEAD}")?;
         Ok(Csv { file, error: None })
     }
 
     /// Write a row.
-    pub fn add(&mut self, sample: &Sample) {
+    pub(crate) fn add(&mut self, sample: &Sample) {
         if self.error.is_none() {
             self.error = writeln!(self.file, "{}", row(sample)).err();
         }
@@ -40,7 +40,7 @@ impl Csv {
     ///
     /// # Errors
     /// The first that happened.
-    pub fn finish(mut self) -> io::Result<()> {
+    pub(crate) fn finish(mut self) -> io::Result<()> {
         match self.error.take() {
             Some(error) => Err(error),
             None => self.file.flush(),

@@ -12,7 +12,7 @@ const BAR_COLUMNS: u64 = 40;
 const STEPS: [u64; 3] = [1, 2, 5];
 
 /// The final report, with a line break at its end.
-pub fn report(report: &Report) -> String {
+pub(crate) fn report(report: &Report) -> String {
     let mut text = String::new();
     // Writing to a string does not fail.
     let _ = write_report(&mut text, report);
@@ -20,7 +20,7 @@ pub fn report(report: &Report) -> String {
 }
 
 /// One line on how far a run is.
-pub fn progress(progress: &Progress) -> String {
+pub(crate) fn progress(progress: &Progress) -> String {
     let first_byte =
         progress.first_byte_p50_s.map_or("-".to_owned(), |seconds| format!("{seconds:.3} s"));
     format!(

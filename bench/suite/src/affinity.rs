@@ -7,13 +7,13 @@ use nix::unistd::Pid;
 use crate::cost::Tree;
 
 /// Threads that are pinned. They get their former CPUs again when this is dropped.
-pub struct Pinned(Vec<(Pid, CpuSet)>);
+pub(crate) struct Pinned(Vec<(Pid, CpuSet)>);
 
 /// Returns the CPUs on which this process may run, in order; at least one.
 ///
 /// # Errors
 /// When the kernel does not tell them.
-pub fn allowed_cpus() -> Result<Vec<usize>> {
+pub(crate) fn allowed_cpus() -> Result<Vec<usize>> {
     let allowed = sched_getaffinity(Pid::this())?;
     Ok((0..CpuSet::count()).filter(|cpu| allowed.is_set(*cpu) == Ok(true)).collect())
 }
@@ -23,7 +23,7 @@ impl Pinned {
     ///
     /// # Errors
     /// When there is no such CPU.
-    pub fn to_first_cpu(tree: &Tree) -> Result<Pinned> {
+    pub(crate) fn to_first_cpu(tree: &Tree) -> Result<Pinned> {
         Pinned::to(tree, *allowed_cpus()?.first().context("there is no CPU")?)
     }
 
@@ -31,7 +31,7 @@ impl Pinned {
     ///
     /// # Errors
     /// When the number is too large for a CPU.
-    pub fn to(tree: &Tree, cpu: usize) -> Result<Pinned> {
+    pub(crate) fn to(tree: &Tree, cpu: usize) -> Result<Pinned> {
         let mut only = CpuSet::new();
         only.set(cpu)?;
         let tasks = tree.pids().into_iter().map(|pid| format!("/proc/{pid}/task"));

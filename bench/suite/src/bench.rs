@@ -16,7 +16,7 @@ use crate::turns;
 
 /// How thorough a run is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Level {
+pub(crate) enum Level {
     /// Everything once and small: shows that the suites work, measures nothing.
     Smoke,
     /// Fewer and shorter rounds.
@@ -27,7 +27,7 @@ pub enum Level {
 
 impl Level {
     /// The value of this level.
-    pub fn pick<T>(self, smoke: T, quick: T, full: T) -> T {
+    pub(crate) fn pick<T>(self, smoke: T, quick: T, full: T) -> T {
         match self {
             Level::Smoke => smoke,
             Level::Quick => quick,
@@ -37,22 +37,22 @@ impl Level {
 }
 
 /// The end of the name of the second of two equal subjects.
-pub const AGAIN: &str = " (A/A)";
+pub(crate) const AGAIN: &str = " (A/A)";
 /// The name of the first C tor.
-pub const C_TOR: &str = "C tor";
+pub(crate) const C_TOR: &str = "C tor";
 /// The name of the second, which shows the noise.
-pub const C_TOR_AGAIN: &str = "C tor (A/A)";
+pub(crate) const C_TOR_AGAIN: &str = "C tor (A/A)";
 /// Both.
-pub const C_TORS: [&str; 2] = [C_TOR, C_TOR_AGAIN];
+pub(crate) const C_TORS: [&str; 2] = [C_TOR, C_TOR_AGAIN];
 /// The suite and the case of the samples that have each suite's length and steal time.
-pub const HOST: (&str, &str) = ("machine", "during each suite");
+pub(crate) const HOST: (&str, &str) = ("machine", "during each suite");
 /// The part of all CPUs' time that the host has given to others.
-pub const STEAL: &str = "steal_percent";
+pub(crate) const STEAL: &str = "steal_percent";
 /// How often a void round is tried again, except in a smoke run.
 const VOID_ROUNDS_MAX: usize = 2;
 
 /// A run.
-pub struct Bench {
+pub(crate) struct Bench {
     /// The network, the clients and the servers around the subjects.
     pub site: Site,
     /// How thorough.
@@ -74,7 +74,7 @@ impl Bench {
     ///
     /// # Errors
     /// When the file cannot be made.
-    pub fn new(site: Site, level: Level, raw: &Path, steps: usize) -> Result<Bench> {
+    pub(crate) fn new(site: Site, level: Level, raw: &Path, steps: usize) -> Result<Bench> {
         let file = File::create_new(raw);
         let raw = file.with_context(|| format!("cannot make {}", raw.display()))?;
         let started = Instant::now();
@@ -86,7 +86,7 @@ impl Bench {
     ///
     /// # Errors
     /// When the suite fails, or the raw data cannot be written.
-    pub fn run_suite(
+    pub(crate) fn run_suite(
         &mut self,
         name: &str,
         run: impl FnOnce(&mut Bench) -> Result<()>,
@@ -103,7 +103,7 @@ impl Bench {
     }
 
     /// One step is done: tell how far it is.
-    pub fn step(&mut self, what: &str) {
+    pub(crate) fn step(&mut self, what: &str) {
         self.steps_done += 1;
         let elapsed = self.started.elapsed();
         let left = elapsed.mul_f64(
@@ -114,7 +114,7 @@ impl Bench {
     }
 
     /// Tell something.
-    pub fn say(&self, what: &str) {
+    pub(crate) fn say(&self, what: &str) {
         eprintln!("[{}/{}] {what}", self.steps_done, self.steps);
     }
 
@@ -123,7 +123,11 @@ impl Bench {
     ///
     /// # Errors
     /// When one does not.
-    pub fn start(&self, kinds: &[Kind], directory: Option<LargeOptions>) -> Result<Vec<Subject>> {
+    pub(crate) fn start(
+        &self,
+        kinds: &[Kind],
+        directory: Option<LargeOptions>,
+    ) -> Result<Vec<Subject>> {
         let site = &self.site;
         let enlarge = |options: LargeOptions| {
             // A debug build is too slow for the whole directory.
@@ -153,7 +157,7 @@ impl Bench {
     ///
     /// # Errors
     /// When the raw data cannot be written.
-    pub fn interleave(
+    pub(crate) fn interleave(
         &mut self,
         suite: &'static str,
         case: &str,
@@ -196,7 +200,7 @@ impl Bench {
     ///
     /// # Errors
     /// When the sample cannot be written.
-    pub fn record_result(
+    pub(crate) fn record_result(
         &mut self,
         suite: &'static str,
         case: &str,
@@ -213,7 +217,13 @@ impl Bench {
     }
 
     /// Tell that a subject's failure makes a round void; returns the reason for its samples.
-    pub fn say_void(&self, case: &str, round: usize, subject: &str, error: &Error) -> String {
+    pub(crate) fn say_void(
+        &self,
+        case: &str,
+        round: usize,
+        subject: &str,
+        error: &Error,
+    ) -> String {
         let why = format!("{subject}: {error:#}");
         self.say(&format!("round {} of {case} is void: {why}", round + 1));
         why
@@ -223,7 +233,7 @@ impl Bench {
     ///
     /// # Errors
     /// When it cannot be written.
-    pub fn record(&mut self, mut sample: Sample) -> Result<()> {
+    pub(crate) fn record(&mut self, mut sample: Sample) -> Result<()> {
         if sample.had_stuck_clients() {
             sample.void = Some(format!("a client process of {} was stuck", sample.subject));
         }
@@ -235,7 +245,7 @@ impl Bench {
 
 /// What something cost.
 #[derive(Clone, Copy, Debug)]
-pub struct Cost {
+pub(crate) struct Cost {
     /// CPU of the subject's processes, in seconds.
     pub cpu_seconds: f64,
     /// CPU of the whole machine, in seconds: relays and clients as well, and what it takes at rest.
@@ -248,7 +258,7 @@ pub struct Cost {
 ///
 /// # Errors
 /// When it fails.
-pub fn cost_of<T>(tree: &Tree, what: impl FnOnce() -> Result<T>) -> Result<(T, Cost)> {
+pub(crate) fn cost_of<T>(tree: &Tree, what: impl FnOnce() -> Result<T>) -> Result<(T, Cost)> {
     let (cpu, machine, started) = (tree.cpu(), machine_busy(), Instant::now());
     let result = what()?;
     let seconds = started.elapsed().as_secs_f64();

@@ -11,7 +11,7 @@ use sha2::{Digest as _, Sha256};
 const FILE: &str = "binaries.txt";
 
 /// A build of RustBalance.
-pub struct Binary<'a> {
+pub(crate) struct Binary<'a> {
     /// Its name in the report.
     pub name: &'static str,
     /// The program.
@@ -24,7 +24,7 @@ pub struct Binary<'a> {
 ///
 /// # Errors
 /// When a binary cannot be read, or the record cannot be written.
-pub fn write<'a>(dir: &Path, binaries: impl IntoIterator<Item = Binary<'a>>) -> Result<()> {
+pub(crate) fn write<'a>(dir: &Path, binaries: impl IntoIterator<Item = Binary<'a>>) -> Result<()> {
     let mut text = String::new();
     for Binary { name, path, commit } in binaries {
         let bytes = std::fs::read(path).with_context(|| format!("cannot read {}", path.display()));
@@ -35,7 +35,7 @@ pub fn write<'a>(dir: &Path, binaries: impl IntoIterator<Item = Binary<'a>>) -> 
 }
 
 /// Returns the record as a list for the report; empty if the run has none.
-pub fn report(dir: &Path) -> String {
+pub(crate) fn report(dir: &Path) -> String {
     let Ok(text) = std::fs::read_to_string(dir.join(FILE)) else { return String::new() };
     text.lines().fold("\n".to_owned(), |list, line| list + "* " + line + "\n")
 }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, Result};
 
-pub use self::file::read;
+pub(crate) use self::file::read;
 use self::file::{Bound, Bounds};
 use crate::bench::AGAIN;
 use crate::sample::{STUCK, Sample, Summary};
@@ -18,7 +18,7 @@ use crate::suites::{
 };
 
 /// The file of bounds, from the root of the repository.
-pub const FILE: &str = "bench/bounds.txt";
+pub(crate) const FILE: &str = "bench/bounds.txt";
 
 /// The beginnings of the bounds that count lost clients or single events. No noise excuses them.
 const WITHOUT_NOISE: [&str; 7] = [
@@ -33,7 +33,7 @@ const WITHOUT_NOISE: [&str; 7] = [
 
 /// A bound, and what was measured.
 #[derive(Debug, PartialEq)]
-pub struct Verdict {
+pub(crate) struct Verdict {
     /// Its name.
     pub name: &'static str,
     /// Its limit.
@@ -50,7 +50,7 @@ pub struct Verdict {
 
 /// What a run shows about a bound.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum BoundFinding {
+pub(crate) enum BoundFinding {
     /// The figure is within the bound by at least the noise.
     Holds,
     /// The noise could decide, or stuck client processes have left no figure.
@@ -71,7 +71,7 @@ impl BoundFinding {
     }
 
     /// Returns its words in a report.
-    pub fn text(self) -> &'static str {
+    pub(crate) fn text(self) -> &'static str {
         match self {
             BoundFinding::Holds => "holds",
             BoundFinding::Inconclusive => "inconclusive",
@@ -85,7 +85,7 @@ impl BoundFinding {
 ///
 /// # Errors
 /// When a bound is lacking.
-pub fn check(samples: &[Sample], suites: &[&str], bounds: &Bounds) -> Result<Vec<Verdict>> {
+pub(crate) fn check(samples: &[Sample], suites: &[&str], bounds: &Bounds) -> Result<Vec<Verdict>> {
     let has_other = samples.iter().any(|sample| sample.subject.contains(OTHER));
     let noises = noises(samples);
     let unvoided = measured(&Vec::from_iter(samples.iter().cloned().map(as_if_not_stuck)));

@@ -8,7 +8,7 @@ use nix::unistd::Pid;
 
 /// Processes that are one subject, with all their descendants.
 #[derive(Clone, Debug)]
-pub struct Tree {
+pub(crate) struct Tree {
     /// The processes at its top.
     pub roots: Vec<u32>,
 }
@@ -16,26 +16,26 @@ pub struct Tree {
 impl Tree {
     /// User and system time so far. Exact to the nanosecond for what runs, to the clock tick for
     /// children that have ended and were waited for.
-    pub fn cpu(&self) -> Duration {
+    pub(crate) fn cpu(&self) -> Duration {
         self.pids().into_iter().map(|pid| clock(pid) + reaped(pid)).sum()
     }
 
     /// Resident memory in bytes, as it would be on a machine of its own: what is private to each
     /// process, and each page of a file that processes of this tree share once. Processes outside
     /// of it, such as relays that run the same program, make it neither more nor less.
-    pub fn memory_bytes(&self) -> u64 {
+    pub(crate) fn memory_bytes(&self) -> u64 {
         let mut shared = BTreeMap::new();
         let private: u64 = self.pids().into_iter().map(|pid| private_bytes(pid, &mut shared)).sum();
         private + shared.values().sum::<u64>()
     }
 
     /// The part of that memory which no file holds, and which the kernel therefore cannot drop.
-    pub fn anonymous_bytes(&self) -> u64 {
+    pub(crate) fn anonymous_bytes(&self) -> u64 {
         self.sum_of_field("smaps_rollup", "Anonymous:")
     }
 
     /// The sum of the most resident memory that each process has had.
-    pub fn peak_bytes(&self) -> u64 {
+    pub(crate) fn peak_bytes(&self) -> u64 {
         self.sum_of_field("status", "VmHWM:")
     }
 
@@ -50,7 +50,7 @@ impl Tree {
     }
 
     /// Every process of it that runs now.
-    pub fn pids(&self) -> Vec<u32> {
+    pub(crate) fn pids(&self) -> Vec<u32> {
         let mut found = Vec::new();
         let mut waiting = self.roots.clone();
         while let Some(pid) = waiting.pop() {
@@ -126,12 +126,12 @@ fn private_bytes(pid: u32, shared: &mut BTreeMap<Region, u64>) -> u64 {
 }
 
 /// CPU time of the whole machine: all but idle and waiting for a disk, over all CPUs.
-pub fn machine_busy() -> Duration {
+pub(crate) fn machine_busy() -> Duration {
     machine_time(&[0, 1, 2, 5, 6, 7])
 }
 
 /// The time in which the host has withheld a CPU from this virtual machine, over all CPUs.
-pub fn machine_stolen() -> Duration {
+pub(crate) fn machine_stolen() -> Duration {
     machine_time(&[7])
 }
 

@@ -24,7 +24,7 @@ const PERIOD_MINUTES: u32 = 1440;
 
 /// What is started.
 #[derive(Clone, Copy, Debug)]
-pub struct Setup {
+pub(crate) struct Setup {
     /// Relays of the far end.
     pub relays: usize,
     /// Instances of the service.
@@ -45,7 +45,7 @@ pub struct Setup {
 
 /// The paths of a service to its rendezvous points.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mode {
+pub(crate) enum Mode {
     /// Full vanguards, the default.
     Full,
     /// Single onion mode.
@@ -53,7 +53,7 @@ pub enum Mode {
 }
 
 /// A running far end.
-pub struct FarEnd {
+pub(crate) struct FarEnd {
     /// Keeps it on the last CPU, once it has started.
     pinned: Option<Pinned>,
     /// Ends with this.
@@ -66,7 +66,7 @@ pub struct FarEnd {
 
 impl Setup {
     /// One instance, and so many relays without CGO.
-    pub const fn new(mode: Mode, relays: usize) -> Setup {
+    pub(crate) const fn new(mode: Mode, relays: usize) -> Setup {
         Setup {
             relays,
             instances: 1,
@@ -83,7 +83,7 @@ impl Setup {
     ///
     /// # Errors
     /// When they have other hops than this setup calls for.
-    pub fn check_paths(&self, answer: &Value) -> Result<()> {
+    pub(crate) fn check_paths(&self, answer: &Value) -> Result<()> {
         let length = match self.mode {
             Mode::Full => 5,
             Mode::SingleOnion => 1,
@@ -103,7 +103,7 @@ impl FarEnd {
     ///
     /// # Errors
     /// When either does not start.
-    pub fn start(
+    pub(crate) fn start(
         site: &Site,
         name: &str,
         binary: &Path,
@@ -144,7 +144,7 @@ impl FarEnd {
     ///
     /// # Errors
     /// When one of them fails. The far end has ended then, as after each error here.
-    pub fn join(&self, subject: &Subject, users: usize, relays: usize) -> Result<Value> {
+    pub(crate) fn join(&self, subject: &Subject, users: usize, relays: usize) -> Result<Value> {
         self.ask(&json!({ "join": { "onion": subject.onion, "users": users, "relays": relays } }))
     }
 
@@ -152,7 +152,7 @@ impl FarEnd {
     ///
     /// # Errors
     /// When a user that has met the subject fails.
-    pub fn offer(
+    pub(crate) fn offer(
         &self,
         subject: &Subject,
         users: usize,
@@ -168,7 +168,7 @@ impl FarEnd {
     ///
     /// # Errors
     /// When a user that has met the subject fails.
-    pub fn flood(&self, subject: &Subject, mut plan: Value) -> Result<Value> {
+    pub(crate) fn flood(&self, subject: &Subject, mut plan: Value) -> Result<Value> {
         plan["onion"] = json!(subject.onion);
         self.ask(&json!({ "flood": plan }))
     }
@@ -177,7 +177,7 @@ impl FarEnd {
     ///
     /// # Errors
     /// When the far end has ended.
-    pub fn agreement_us(&self) -> Result<f64> {
+    pub(crate) fn agreement_us(&self) -> Result<f64> {
         let answer = self.ask(&json!({ "agreement": { "ms": 400 } }))?;
         answer["us"].as_f64().context("the far end names no time")
     }
@@ -186,7 +186,7 @@ impl FarEnd {
     ///
     /// # Errors
     /// When a user fails.
-    pub fn cost_of_bytes(
+    pub(crate) fn cost_of_bytes(
         &self,
         subject: &Subject,
         command: &Value,
@@ -210,7 +210,7 @@ impl FarEnd {
     ///
     /// # Errors
     /// When one of them fails.
-    pub fn fetch(&self, first: usize, users: usize, bytes: usize) -> Result<Value> {
+    pub(crate) fn fetch(&self, first: usize, users: usize, bytes: usize) -> Result<Value> {
         let answer =
             self.ask(&json!({ "fetch": { "first": first, "users": users, "bytes": bytes } }))?;
         ensure!(answer["bytes"] == users * bytes, "the far end has checked too little: {answer}");
@@ -221,7 +221,7 @@ impl FarEnd {
     ///
     /// # Errors
     /// When it has not within a minute.
-    pub fn leave(&self, site: &Site, subject: &Subject, keep: usize) -> Result<()> {
+    pub(crate) fn leave(&self, site: &Site, subject: &Subject, keep: usize) -> Result<()> {
         self.ask(&json!({ "leave": { "keep": keep } }))?;
         rustbalance_lab::wait_until("the circuits close", 60, || {
             let status = subject.status(site, 0).ok()?;
@@ -235,7 +235,7 @@ impl FarEnd {
     ///
     /// # Errors
     /// When the far end has ended.
-    pub fn floor(&self) -> Result<Values> {
+    pub(crate) fn floor(&self) -> Result<Values> {
         let answer = self.ask(&json!({ "floor": { "ms": 50 } }))?;
         let part = |name: &str| answer[name].as_f64().context("the far end is of an older commit");
         Ok(Values::from([
@@ -250,7 +250,7 @@ impl FarEnd {
     ///
     /// # Errors
     /// When a user fails.
-    pub fn ask(&self, command: &Value) -> Result<Value> {
+    pub(crate) fn ask(&self, command: &Value) -> Result<Value> {
         // Where it has ended, its last line tells why.
         let _ = writeln!(self.child.stdin.as_ref().context("it is piped")?, "{command}");
         self.answer()

@@ -12,7 +12,7 @@ use crate::sample::Values;
 ///
 /// # Errors
 /// When it does not answer.
-pub fn status(rustbalance: &Path, config: &Path) -> Result<Value> {
+pub(crate) fn status(rustbalance: &Path, config: &Path) -> Result<Value> {
     let output = std::process::Command::new(rustbalance)
         .args(["status", "--json", "--config"])
         .arg(config)
@@ -24,7 +24,7 @@ pub fn status(rustbalance: &Path, config: &Path) -> Result<Value> {
 
 /// The CPU time that the threads of a process have used so far.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Inside {
+pub(crate) struct Inside {
     /// That of all data cores' threads.
     data: Duration,
     /// That of all other threads.
@@ -33,7 +33,7 @@ pub struct Inside {
 
 impl Inside {
     /// Reads the threads of the process `pid`.
-    pub fn look(pid: u32) -> Inside {
+    pub(crate) fn look(pid: u32) -> Inside {
         let mut inside = Inside::default();
         for (name, seconds) in rustbalance_lab::measure::thread_cpu_seconds(pid) {
             let sum =
@@ -44,7 +44,7 @@ impl Inside {
     }
 
     /// Returns the control core's part of the CPU since an earlier look.
-    pub fn since(&self, earlier: &Inside) -> Values {
+    pub(crate) fn since(&self, earlier: &Inside) -> Values {
         let control = self.control.saturating_sub(earlier.control).as_secs_f64();
         let all = control + self.data.saturating_sub(earlier.data).as_secs_f64();
         Values::from([("control_core_percent", 100.0 * control / all.max(1e-9))])

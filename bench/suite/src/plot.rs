@@ -14,7 +14,7 @@ use crate::sample::Summary;
 
 /// One bar.
 #[derive(Clone, Debug)]
-pub struct Bar {
+pub(crate) struct Bar {
     /// Below it.
     pub label: String,
     /// Which colour: bars of one subject have the same.
@@ -24,7 +24,7 @@ pub struct Bar {
 }
 
 /// One figure over time.
-pub struct Panel {
+pub(crate) struct Panel {
     /// The figure's name.
     pub title: &'static str,
     /// Each subject's name, and its value in each slice of time.
@@ -32,7 +32,7 @@ pub struct Panel {
 }
 
 /// A percentage over a load.
-pub struct Curves {
+pub(crate) struct Curves {
     /// The panel's name.
     pub title: &'static str,
     /// Each line's name, and its points in the order of their loads.
@@ -57,7 +57,13 @@ const COLOURS: [RGBColor; 7] = [
 ///
 /// # Errors
 /// When the files cannot be written.
-pub fn bars(path: &Path, title: &str, unit: &str, names: &[String], bars: &[Bar]) -> Result<()> {
+pub(crate) fn bars(
+    path: &Path,
+    title: &str,
+    unit: &str,
+    names: &[String],
+    bars: &[Bar],
+) -> Result<()> {
     draw(path, title, unit, names, bars).map_err(|error| anyhow!("cannot draw: {error}"))?;
     convert(path);
     Ok(())
@@ -67,7 +73,7 @@ pub fn bars(path: &Path, title: &str, unit: &str, names: &[String], bars: &[Bar]
 ///
 /// # Errors
 /// When the files cannot be written.
-pub fn shares(path: &Path, names: [&str; 3], rows: &[(String, [f64; 3])]) -> Result<()> {
+pub(crate) fn shares(path: &Path, names: [&str; 3], rows: &[(String, [f64; 3])]) -> Result<()> {
     const ROW: i32 = 22;
     const BAR_LEFT: f64 = 330.0;
     const BAR_WIDTH: f64 = 360.0;
@@ -107,7 +113,7 @@ pub fn shares(path: &Path, names: [&str; 3], rows: &[(String, [f64; 3])]) -> Res
 ///
 /// # Errors
 /// When the files cannot be written.
-pub fn timeline(path: &Path, minutes: f64, shaded: &[bool], panels: &[Panel]) -> Result<()> {
+pub(crate) fn timeline(path: &Path, minutes: f64, shaded: &[bool], panels: &[Panel]) -> Result<()> {
     const PANEL_HEIGHT: u32 = 150;
     let height = PANEL_HEIGHT * u32::try_from(panels.len())?;
     let area = SVGBackend::new(path, (SIZE.0, height)).into_drawing_area();
@@ -153,7 +159,7 @@ pub fn timeline(path: &Path, minutes: f64, shaded: &[bool], panels: &[Panel]) ->
 ///
 /// # Errors
 /// When the files cannot be written.
-pub fn curves(
+pub(crate) fn curves(
     path: &Path,
     units: [&str; 2],
     ideal: &[(f64, f64)],

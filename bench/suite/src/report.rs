@@ -19,7 +19,7 @@ use crate::suites::{
 
 /// What a report is made of.
 #[derive(Clone, Copy, Debug)]
-pub struct Run<'a> {
+pub(crate) struct Run<'a> {
     /// All that was measured.
     pub samples: &'a [Sample],
     /// How thorough it was.
@@ -30,7 +30,12 @@ pub struct Run<'a> {
 ///
 /// # Errors
 /// When a file cannot be written.
-pub fn write(dir: &Path, run: Run<'_>, verdicts: &[Verdict], command: &str) -> Result<String> {
+pub(crate) fn write(
+    dir: &Path,
+    run: Run<'_>,
+    verdicts: &[Verdict],
+    command: &str,
+) -> Result<String> {
     let samples = run.samples;
     let mut text = format!("# {}\n\n`{command}`\n\n", title(dir));
     text.push_str(&machine());
@@ -61,7 +66,7 @@ pub fn write(dir: &Path, run: Run<'_>, verdicts: &[Verdict], command: &str) -> R
 }
 
 /// Returns the command that the report in `dir` names, if there is one.
-pub fn command_of(dir: &Path) -> Option<String> {
+pub(crate) fn command_of(dir: &Path) -> Option<String> {
     let text = std::fs::read_to_string(dir.join("README.md")).ok()?;
     Some(text.split('`').nth(1)?.to_owned())
 }

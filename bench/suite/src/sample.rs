@@ -9,14 +9,14 @@ use anyhow::{Context as _, Result};
 use serde::{Deserialize, Serialize};
 
 /// Named figures, each with its unit in the name.
-pub type Values = BTreeMap<&'static str, f64>;
+pub(crate) type Values = BTreeMap<&'static str, f64>;
 
 /// The figure that counts the client processes which `ClientCheck` has found stuck.
-pub const STUCK: &str = "stuck_client_processes";
+pub(crate) const STUCK: &str = "stuck_client_processes";
 
 /// One measurement of one subject.
 #[derive(Clone, Debug, Serialize)]
-pub struct Sample {
+pub(crate) struct Sample {
     /// The suite.
     pub suite: &'static str,
     /// What exactly was done, in words.
@@ -34,7 +34,7 @@ pub struct Sample {
 
 impl Sample {
     /// Whether a client process was stuck, so that lost visitors say nothing about the subject.
-    pub fn had_stuck_clients(&self) -> bool {
+    pub(crate) fn had_stuck_clients(&self) -> bool {
         self.values.get(STUCK).is_some_and(|processes| *processes > 0.0)
     }
 
@@ -42,7 +42,7 @@ impl Sample {
     ///
     /// # Errors
     /// When it cannot be written.
-    pub fn write(&self, raw: &mut File) -> Result<()> {
+    pub(crate) fn write(&self, raw: &mut File) -> Result<()> {
         Ok(writeln!(raw, "{}", serde_json::to_string(self)?)?)
     }
 }
@@ -68,7 +68,7 @@ struct Line {
 ///
 /// # Errors
 /// When the file cannot be read, or is none of ours.
-pub fn read(raw: &Path) -> Result<Vec<Sample>> {
+pub(crate) fn read(raw: &Path) -> Result<Vec<Sample>> {
     let text = std::fs::read_to_string(raw).with_context(|| format!("{}", raw.display()))?;
     // Names of suites and figures live as long as the program, as those that it measures itself do.
     let name = |name: String| -> &'static str { Box::leak(name.into_boxed_str()) };
@@ -82,7 +82,7 @@ pub fn read(raw: &Path) -> Result<Vec<Sample>> {
 
 /// Median and spread of some values.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
-pub struct Summary {
+pub(crate) struct Summary {
     /// The middle value; the mean of the two middle ones of an even number.
     pub median: f64,
     /// The least.
@@ -95,7 +95,7 @@ pub struct Summary {
 
 impl Summary {
     /// Of these values; `None` when there is none.
-    pub fn of(values: &[f64]) -> Option<Summary> {
+    pub(crate) fn of(values: &[f64]) -> Option<Summary> {
         let mut sorted: Vec<f64> = values.iter().copied().filter(|one| one.is_finite()).collect();
         sorted.sort_by(f64::total_cmp);
         let (least, most) = (*sorted.first()?, *sorted.last()?);
@@ -106,7 +106,7 @@ impl Summary {
 }
 
 /// The summary of one figure of one subject in one case, over all rounds that count.
-pub fn summary(
+pub(crate) fn summary(
     samples: &[Sample],
     suite: &str,
     case: &str,
@@ -124,7 +124,7 @@ pub fn summary(
 
 /// The ratio of a subject's figure to the mean of its `peers`, round by round: the median over the
 /// rounds that count.
-pub fn paired_ratio(
+pub(crate) fn paired_ratio(
     samples: &[Sample],
     case: (&str, &str),
     subjects: (&str, &[&str]),
@@ -134,7 +134,7 @@ pub fn paired_ratio(
 }
 
 /// The ratios of which [`paired_ratio`] is the median. A round without a peer gives no number.
-pub fn paired_ratios(
+pub(crate) fn paired_ratios(
     samples: &[Sample],
     (suite, case): (&str, &str),
     (subject, peers): (&str, &[&str]),

@@ -4,7 +4,7 @@ use clap::ValueEnum;
 
 /// A suite. They run in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Suite {
+pub(crate) enum Suite {
     /// CPU for a payload byte, beside C tor
     Bytes,
     /// CPU for a new client beside C tor, with a large and with a small directory
@@ -39,7 +39,7 @@ pub enum Suite {
 
 impl Suite {
     /// Returns the suites of a run, in their order: the `named` ones, or else the usual ones.
-    pub fn chosen(named: &[Suite], is_long: bool) -> Vec<Suite> {
+    pub(crate) fn chosen(named: &[Suite], is_long: bool) -> Vec<Suite> {
         let is_implied = |suite: &Suite| match suite {
             Suite::Turbo | Suite::Steady | Suite::Rough | Suite::Crowd => is_long,
             Suite::Builds => false,
@@ -50,7 +50,7 @@ impl Suite {
     }
 
     /// Returns its name in arguments and results.
-    pub fn name(self) -> String {
+    pub(crate) fn name(self) -> String {
         format!("{self:?}").to_lowercase()
     }
 }

@@ -14,21 +14,21 @@ use sha2::{Digest as _, Sha256};
 use crate::bench::Level;
 
 /// The port of nginx on every subject's address.
-pub const WEB: u16 = 80;
+pub(crate) const WEB: u16 = 80;
 /// The port of the sink on every subject's address.
-pub const SINK: u16 = 81;
+pub(crate) const SINK: u16 = 81;
 /// Bytes of the small page.
-pub const PAGE_BYTES: usize = 1000;
+pub(crate) const PAGE_BYTES: usize = 1000;
 
 /// How long a client waits for an answer. A C tor client whose introduction is lost makes another
 /// one after half a minute, in which all processes go on to take CPU: such a round is void.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// The same in a smoke run, in which no time decides anything.
-pub const SMOKE_PATIENCE: Duration = Duration::from_secs(120);
+pub(crate) const SMOKE_PATIENCE: Duration = Duration::from_secs(120);
 
 /// Everything around the subjects.
-pub struct Site {
+pub(crate) struct Site {
     /// The network.
     pub lab: Lab,
     /// The clients. Two, because one C tor client is slower than the subjects.
@@ -50,7 +50,7 @@ impl Site {
     ///
     /// # Errors
     /// When a part does not start, or there is no binary.
-    pub fn start(lab: Lab, level: Level, rustbalance: &Path, torrc: &str) -> Result<Site> {
+    pub(crate) fn start(lab: Lab, level: Level, rustbalance: &Path, torrc: &str) -> Result<Site> {
         let patience = level.pick(SMOKE_PATIENCE, PATIENCE, PATIENCE);
         let rustbalance = std::fs::canonicalize(rustbalance)
             .with_context(|| format!("there is no {}", rustbalance.display()))?;
@@ -69,7 +69,7 @@ impl Site {
     ///
     /// # Errors
     /// When it is in neither place.
-    pub fn program(&self, name: &str) -> Result<PathBuf> {
+    pub(crate) fn program(&self, name: &str) -> Result<PathBuf> {
         let built = PathBuf::from("target/release").join(name);
         let mut places = [self.rustbalance.with_file_name(name), built].into_iter();
         places.find(|place| place.exists()).with_context(|| {
@@ -80,7 +80,7 @@ impl Site {
     }
 
     /// Where a subject leads its ports.
-    pub fn targets(&self) -> [(u16, String); 2] {
+    pub(crate) fn targets(&self) -> [(u16, String); 2] {
         [(WEB, self.nginx.address.to_string()), (SINK, self.sink.to_string())]
     }
 
@@ -88,7 +88,7 @@ impl Site {
     ///
     /// # Errors
     /// When it cannot be written.
-    pub fn body(&self, bytes: usize) -> Result<(String, String)> {
+    pub(crate) fn body(&self, bytes: usize) -> Result<(String, String)> {
         let name = format!("body-{bytes}");
         let hash_file = self.root.join(format!("{name}.sha256"));
         if let Ok(hash) = std::fs::read_to_string(&hash_file) {
@@ -100,7 +100,7 @@ impl Site {
     }
 
     /// The client of this number, in turn.
-    pub fn client(&self, number: usize) -> &Client {
+    pub(crate) fn client(&self, number: usize) -> &Client {
         &self.clients[number % self.clients.len()]
     }
 
@@ -108,7 +108,7 @@ impl Site {
     ///
     /// # Errors
     /// When it does not arrive intact.
-    pub fn fetch_page(&self, number: usize, onion: &str, user: &str) -> Result<Duration> {
+    pub(crate) fn fetch_page(&self, number: usize, onion: &str, user: &str) -> Result<Duration> {
         let answer = self.client(number).fetch(onion, WEB, "/page", user)?;
         ensure!(answer.sha256() == self.page, "the page arrived damaged");
         Ok(answer.first_byte)
@@ -118,7 +118,7 @@ impl Site {
     ///
     /// # Errors
     /// When it does not arrive intact.
-    pub fn download(
+    pub(crate) fn download(
         &self,
         number: usize,
         onion: &str,
@@ -134,7 +134,13 @@ impl Site {
     ///
     /// # Errors
     /// When the hash is another.
-    pub fn upload(&self, number: usize, onion: &str, user: &str, bytes: usize) -> Result<()> {
+    pub(crate) fn upload(
+        &self,
+        number: usize,
+        onion: &str,
+        user: &str,
+        bytes: usize,
+    ) -> Result<()> {
         let mut stream = self.client(number).stream(onion, SINK, user)?;
         let mut chunk = vec![0_u8; 64 * 1024];
         rand::Rng::fill_bytes(&mut rand::rng(), &mut chunk);
@@ -158,7 +164,7 @@ impl Site {
     ///
     /// # Errors
     /// When one of them cannot be served.
-    pub fn warm_up(&self, onion: &str, users: usize) -> Result<Vec<String>> {
+    pub(crate) fn warm_up(&self, onion: &str, users: usize) -> Result<Vec<String>> {
         let names: Vec<String> = (0..users).map(|_| fresh_user()).collect();
         all_at_once(users, 8, |at| self.fetch_page(at, onion, &names[at]).map(|_| ()))?;
         Ok(names)
@@ -168,7 +174,7 @@ impl Site {
     ///
     /// # Errors
     /// When it does not within four minutes.
-    pub fn wait_until_served(&self, onion: &str) -> Result<()> {
+    pub(crate) fn wait_until_served(&self, onion: &str) -> Result<()> {
         let started = Instant::now();
         for number in 0..self.clients.len() {
             while let Err(error) = self.fetch_page(number, onion, &fresh_user()) {
@@ -185,7 +191,7 @@ impl Site {
 ///
 /// # Errors
 /// The first that a job gave.
-pub fn all_at_once(
+pub(crate) fn all_at_once(
     count: usize,
     at_once: usize,
     job: impl Fn(usize) -> Result<()> + Sync,

@@ -16,17 +16,17 @@ use crate::sample::{Sample, Summary, paired_ratios};
 use crate::site::Site;
 
 /// The table that switches single onion mode on.
-pub const SINGLE_ONION: &str = "[single_onion]\nenabled = true\nlocation_is_public = true\n";
+pub(crate) const SINGLE_ONION: &str = "[single_onion]\nenabled = true\nlocation_is_public = true\n";
 /// The lines of a torrc that do so.
-pub const SINGLE_ONION_TORRC: &str =
+pub(crate) const SINGLE_ONION_TORRC: &str =
     "HiddenServiceSingleHopMode 1\nHiddenServiceNonAnonymousMode 1";
 
 /// A part of the name of each subject that runs the binary of `--other`.
-pub const OTHER: &str = "other binary";
+pub(crate) const OTHER: &str = "other binary";
 
 /// What can be compared.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub(crate) enum Kind {
     /// RustBalance.
     RustBalance {
         /// Tor instances in the process.
@@ -58,18 +58,19 @@ pub enum Kind {
 
 impl Kind {
     /// RustBalance with two instances and its default, full vanguards: the first subject.
-    pub const DEFAULT: Kind = Kind::RustBalance { instances: 2, vanguards: "full", io: "auto" };
+    pub(crate) const DEFAULT: Kind =
+        Kind::RustBalance { instances: 2, vanguards: "full", io: "auto" };
 
     /// Both programs with their defaults, and C tor again for the noise.
-    pub const DEFAULTS: [Kind; 3] = [Kind::DEFAULT, Kind::CTor, Kind::CTor];
+    pub(crate) const DEFAULTS: [Kind; 3] = [Kind::DEFAULT, Kind::CTor, Kind::CTor];
 
     /// RustBalance with vanguards lite, which is C tor's default.
-    pub fn rustbalance(instances: usize) -> Kind {
+    pub(crate) fn rustbalance(instances: usize) -> Kind {
         Kind::RustBalance { instances, vanguards: "lite", io: "auto" }
     }
 
     /// What tables call it.
-    pub fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         match self {
             Kind::RustBalance { instances, vanguards, io } => {
                 let instances = match instances {
@@ -96,7 +97,12 @@ impl Kind {
     }
 
     /// Returns the median ratio of its figure to that of C tor, with the A/A control of either.
-    pub fn times_c_tor(&self, samples: &[Sample], case: (&str, &str), figure: &str) -> Option<f64> {
+    pub(crate) fn times_c_tor(
+        &self,
+        samples: &[Sample],
+        case: (&str, &str),
+        figure: &str,
+    ) -> Option<f64> {
         let ratios = [self.name(), self.name() + AGAIN]
             .map(|name| paired_ratios(samples, case, (&name, &C_TORS), figure));
         Some(Summary::of(&ratios.concat())?.median)
@@ -107,7 +113,7 @@ impl Kind {
     ///
     /// # Errors
     /// When a part does not start; with the end of its log.
-    pub fn start(&self, site: &Site, large: Option<&LargeDirectory>) -> Result<Subject> {
+    pub(crate) fn start(&self, site: &Site, large: Option<&LargeDirectory>) -> Result<Subject> {
         let ours = |program: &Path, config: PathBuf, io| {
             let run = || run_rustbalance(self.name(), site, program, &config, io);
             let Some(large) = large else { return run() };
@@ -140,7 +146,7 @@ impl Kind {
 
 /// A running one.
 #[derive(Debug)]
-pub struct Subject {
+pub(crate) struct Subject {
     /// What tables call it.
     pub name: String,
     /// Its address, with `.onion`.
@@ -160,7 +166,12 @@ impl Subject {
     ///
     /// # Errors
     /// When it ends before it is ready; with its log.
-    pub fn with_tables(name: &str, site: &Site, binary: &Path, tables: &str) -> Result<Subject> {
+    pub(crate) fn with_tables(
+        name: &str,
+        site: &Site,
+        binary: &Path,
+        tables: &str,
+    ) -> Result<Subject> {
         Subject::with_state(name, site, binary, tables, |_| Ok(()))
     }
 
@@ -168,7 +179,7 @@ impl Subject {
     ///
     /// # Errors
     /// As [`Subject::with_tables`], and when `prepare` fails.
-    pub fn with_state(
+    pub(crate) fn with_state(
         name: &str,
         site: &Site,
         binary: &Path,
@@ -183,7 +194,7 @@ impl Subject {
     }
 
     /// Processes that the lab has started, and that end with the result.
-    pub fn of_processes(name: String, onion: String, roots: Vec<u32>) -> Subject {
+    pub(crate) fn of_processes(name: String, onion: String, roots: Vec<u32>) -> Subject {
         Subject {
             name,
             onion,
@@ -203,12 +214,12 @@ impl Subject {
     ///
     /// # Errors
     /// When one of its processes has fetched the lab's own.
-    pub fn verify_directory(&self) -> Result<()> {
+    pub(crate) fn verify_directory(&self) -> Result<()> {
         self.caches.iter().try_for_each(LargeCache::verify)
     }
 
     /// The configuration of one of its processes, where that is RustBalance.
-    pub fn config(&self, at: usize) -> Option<&Path> {
+    pub(crate) fn config(&self, at: usize) -> Option<&Path> {
         self.configs.get(at).map(PathBuf::as_path)
     }
 
@@ -216,18 +227,18 @@ impl Subject {
     ///
     /// # Errors
     /// When that does not answer.
-    pub fn status(&self, site: &Site, at: usize) -> Result<serde_json::Value> {
+    pub(crate) fn status(&self, site: &Site, at: usize) -> Result<serde_json::Value> {
         let config = self.config(at).context("only RustBalance tells")?;
         inside::status(&site.rustbalance, config)
     }
 
     /// The CPU time of its threads, if it is one RustBalance process.
-    pub fn inside(&self) -> Option<Inside> {
+    pub(crate) fn inside(&self) -> Option<Inside> {
         self.child.as_ref().map(|child| Inside::look(child.id()))
     }
 
     /// End its processes now.
-    pub fn stop(&mut self) {
+    pub(crate) fn stop(&mut self) {
         for root in self.tree.roots.drain(..) {
             if self.child.as_ref().is_some_and(|child| child.id() == root) {
                 continue;
@@ -458,7 +469,7 @@ fn start_classic(
 ///
 /// # Errors
 /// When it cannot be made.
-pub fn new_directory(site: &Site, what: &str) -> Result<PathBuf> {
+pub(crate) fn new_directory(site: &Site, what: &str) -> Result<PathBuf> {
     let dir = site.lab.dir().join(format!("{what}-{}", free_port()?));
     std::fs::create_dir_all(&dir)?;
     std::fs::set_permissions(&dir, std::fs::Permissions::from_mode(0o700))?;
@@ -466,7 +477,7 @@ pub fn new_directory(site: &Site, what: &str) -> Result<PathBuf> {
 }
 
 /// The service, in the words of rustbalance's configuration.
-pub fn service(site: &Site) -> String {
+pub(crate) fn service(site: &Site) -> String {
     format!("[[service]]\nname = \"main\"\n{}", ports(site))
 }
 

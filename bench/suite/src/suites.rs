@@ -1,17 +1,17 @@
 //! The suites: what is measured.
 
-pub mod builds;
-pub mod bytes;
-pub mod crowd;
-pub mod far;
-pub mod flood;
-pub mod memory;
-pub mod moves;
-pub mod plane;
-pub mod rendezvous;
-pub mod rough;
-pub mod scale;
-pub mod steady;
-pub mod turbo;
-pub mod users;
-pub mod wire;
+pub(crate) mod builds;
+pub(crate) mod bytes;
+pub(crate) mod crowd;
+pub(crate) mod far;
+pub(crate) mod flood;
+pub(crate) mod memory;
+pub(crate) mod moves;
+pub(crate) mod plane;
+pub(crate) mod rendezvous;
+pub(crate) mod rough;
+pub(crate) mod scale;
+pub(crate) mod steady;
+pub(crate) mod turbo;
+pub(crate) mod users;
+pub(crate) mod wire;

@@ -7,7 +7,7 @@ use rand::seq::SliceRandom as _;
 
 /// Returns the indices of `count` subjects in their order for a `round`, which counts from 0. All
 /// rounds of a case have the same `seed`.
-pub fn order(count: usize, round: usize, seed: u64) -> Vec<usize> {
+pub(crate) fn order(count: usize, round: usize, seed: u64) -> Vec<usize> {
     let mut order = Vec::from_iter(0..count);
     let Some(cycle) = round.checked_div(count) else { return order };
     order.shuffle(&mut StdRng::seed_from_u64(seed.wrapping_add(cycle as u64)));

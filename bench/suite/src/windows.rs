@@ -19,7 +19,7 @@ use crate::subject::Subject;
 
 /// The windows of one measurement.
 #[derive(Clone, Debug)]
-pub struct Windows {
+pub(crate) struct Windows {
     /// The round of each window.
     pub rounds: Range<usize>,
     /// The length of each window.
@@ -39,7 +39,7 @@ impl Bench {
     ///
     /// # Errors
     /// When the subjects cannot be pinned, or the raw data cannot be written.
-    pub fn measure_together(
+    pub(crate) fn measure_together(
         &mut self,
         (suite, case): (&'static str, &str),
         windows: Windows,

@@ -8,13 +8,13 @@ pub(crate) use rustbalance_types::limits::*;
 
 /// Longest request on the admin socket that is a line of JSON instead of HTTP. The line that
 /// unlocks encrypted keys is followed by a passphrase, which has the same limit.
-pub const ADMIN_REQUEST_BYTES_MAX: usize = 4 << 10;
+pub(crate) const ADMIN_REQUEST_BYTES_MAX: usize = 4 << 10;
 
 /// Longest answer that the client of the admin socket reads.
-pub const ADMIN_ANSWER_BYTES_MAX: usize = 64 << 20;
+pub(crate) const ADMIN_ANSWER_BYTES_MAX: usize = 64 << 20;
 
 /// Time limit of one step on the admin socket, such as reading a request or writing an answer.
-pub const ADMIN_SECONDS_MAX: u64 = 10;
+pub(crate) const ADMIN_SECONDS_MAX: u64 = 10;
 
 /// Time limit of an upgrade, from the new process's request until its descriptors are published.
 /// The new process fetches a directory and builds circuits in this time.
@@ -55,99 +55,96 @@ pub const CLUSTER_COMMAND_SECONDS_MAX: u64 = 60;
 
 /// Most concurrent HTTP connections. At the limit, a new connection evicts the longest-idle
 /// connection; if none is idle, the new connection is answered with 503 and closed.
-pub const HTTP_CONNECTIONS_MAX: usize = 128;
+pub(crate) const HTTP_CONNECTIONS_MAX: usize = 128;
 
 /// Time limit for receiving a request's head, counted from the start of the connection or from the
 /// last answer. A slower connection is closed.
-pub const HTTP_HEAD_SECONDS_MAX: u64 = 15;
+pub(crate) const HTTP_HEAD_SECONDS_MAX: u64 = 15;
 
 /// Longest request head; a longer head is answered with 431. hyper's minimum is 8 kB.
-pub const HTTP_HEAD_BYTES_MAX: usize = 16 * 1024;
+pub(crate) const HTTP_HEAD_BYTES_MAX: usize = 16 * 1024;
 
 /// Largest request body; a larger body is answered with 413.
 pub const HTTP_BODY_BYTES_MAX: usize = 64 * 1024;
 
 /// Time limit from a request's head to the head of its answer, including reading the body. A slower
 /// request is answered with 408.
-pub const HTTP_REQUEST_SECONDS_MAX: u64 = ADMIN_SECONDS_MAX;
+pub(crate) const HTTP_REQUEST_SECONDS_MAX: u64 = ADMIN_SECONDS_MAX;
 
 /// Replaces [`HTTP_REQUEST_SECONDS_MAX`] for a request that queries HSDirs.
-pub const HTTP_VERIFY_SECONDS_MAX: u64 = VERIFY_SECONDS_WAIT_MAX + ADMIN_SECONDS_MAX;
+pub(crate) const HTTP_VERIFY_SECONDS_MAX: u64 = VERIFY_SECONDS_WAIT_MAX + ADMIN_SECONDS_MAX;
 
 /// Lifetime of an HTTP connection; afterwards it accepts no further request. A browser then opens a
 /// new connection by itself.
-pub const HTTP_CONNECTION_SECONDS_MAX: u64 = 3600;
+pub(crate) const HTTP_CONNECTION_SECONDS_MAX: u64 = 3600;
 
 /// After the last answer on a connection, further bytes from the client are read and discarded for
 /// this long: an immediate close would reset the connection and lose the answer.
-pub const HTTP_LINGER_MS_MAX: u64 = 2_000;
+pub(crate) const HTTP_LINGER_MS_MAX: u64 = 2_000;
 /// Most bytes that are discarded during [`HTTP_LINGER_MS_MAX`].
-pub const HTTP_LINGER_BYTES_MAX: u64 = 16 << 20;
+pub(crate) const HTTP_LINGER_BYTES_MAX: u64 = 16 << 20;
 
 /// A connection is closed if its client reads no byte of an answer for this long.
-pub const HTTP_UNREAD_SECONDS_MAX: u64 = 10;
+pub(crate) const HTTP_UNREAD_SECONDS_MAX: u64 = 10;
 
 /// Most concurrent streams of server-sent events, one for each open dashboard page; a further
 /// request is answered with 503.
-pub const HTTP_EVENT_STREAMS_MAX: usize = 32;
+pub(crate) const HTTP_EVENT_STREAMS_MAX: usize = 32;
 
 /// Interval between two server-sent events to an open dashboard page.
-pub const HTTP_EVENT_INTERVAL_MS: u64 = 1_000;
+pub(crate) const HTTP_EVENT_INTERVAL_MS: u64 = 1_000;
 
 /// Interval between two samples for the dashboard's charts.
-pub const HTTP_HISTORY_INTERVAL_SECONDS: u64 = 10;
+pub(crate) const HTTP_HISTORY_INTERVAL_SECONDS: u64 = 10;
 
 /// Most browser logins at the dashboard; a further login ends the least recently used login.
-pub const HTTP_LOGINS_MAX: usize = 64;
+pub(crate) const HTTP_LOGINS_MAX: usize = 64;
 
 /// A login ends after this long without use. An open page counts as use.
-pub const HTTP_LOGIN_IDLE_SECONDS: u64 = 3600;
+pub(crate) const HTTP_LOGIN_IDLE_SECONDS: u64 = 3600;
 
 /// Lifetime of a login.
-pub const HTTP_LOGIN_SECONDS_MAX: u64 = 24 * 3600;
+pub(crate) const HTTP_LOGIN_SECONDS_MAX: u64 = 24 * 3600;
 
 /// This many HTTP requests with a wrong access token are answered without delay, even in quick
 /// succession. The correct token is always accepted at once.
-pub const HTTP_GUESSES_BURST: u32 = 5;
+pub(crate) const HTTP_GUESSES_BURST: u32 = 5;
 /// Beyond [`HTTP_GUESSES_BURST`], the answers to wrong tokens are delayed to be this far apart.
-pub const HTTP_GUESS_INTERVAL_MS: u64 = 1_000;
+pub(crate) const HTTP_GUESS_INTERVAL_MS: u64 = 1_000;
 /// If the answer to a wrong token would be delayed for longer than this, 429 is sent at once.
-pub const HTTP_GUESS_WAIT_MS_MAX: u64 = 5_000;
+pub(crate) const HTTP_GUESS_WAIT_MS_MAX: u64 = 5_000;
 
 /// `/readyz`, which needs no login, caches its answer for this long.
-pub const HTTP_GLANCE_MS: u64 = 1_000;
-
-/// Most characters of a service's name or a backend's address in a request.
-pub const HTTP_NAME_CHARS_MAX: usize = 512;
+pub(crate) const HTTP_GLANCE_MS: u64 = 1_000;
 
 /// Minutes of history in the dashboard's charts; each minute is one column.
-pub const PAGES_HISTORY_MINUTES: usize = 60;
+pub(crate) const PAGES_HISTORY_MINUTES: usize = 60;
 
 /// The dashboard shows at most this many log events, the newest ones. `rustbalance events` prints
 /// older events too.
-pub const PAGES_EVENTS_MAX: usize = 100;
+pub(crate) const PAGES_EVENTS_MAX: usize = 100;
 /// The most draws and swaps that the dashboard lists without folding them away.
-pub const PAGES_SELECTION_EVENTS_OPEN_MAX: usize = 3;
+pub(crate) const PAGES_SELECTION_EVENTS_OPEN_MAX: usize = 3;
 /// The most nodes that get a strip on the dashboard. Nodes that are away are left out first.
-pub const PAGES_NODES_MAX: usize = rustbalance_policy::limits::CLUSTER_MEMBERS_MAX;
+pub(crate) const PAGES_NODES_MAX: usize = rustbalance_policy::limits::CLUSTER_MEMBERS_MAX;
 
 /// With up to this many services, the dashboard shows the section of each service expanded. With
 /// more, it expands only the sections of services that are not ready.
-pub const PAGES_SERVICES_OPEN_MAX: usize = 2;
+pub(crate) const PAGES_SERVICES_OPEN_MAX: usize = 2;
 
 /// The dashboard shows a strip of coloured boxes, one for the state of each instance. With more
 /// instances than this, the strip is left out.
-pub const PAGES_STRIP_MAX: usize = 64;
+pub(crate) const PAGES_STRIP_MAX: usize = 64;
 
 /// The dashboard truncates error messages, reasons and event texts to this many characters.
-pub const PAGES_TEXT_CHARS_MAX: usize = 500;
+pub(crate) const PAGES_TEXT_CHARS_MAX: usize = 500;
 
 /// Longest lifetime of a *verdict*: a mark that bans or prefers a client's circuit. The limit is a
 /// day, because no client's circuit lives longer.
 pub const VERDICT_SECONDS_MAX: u64 = 24 * 3600;
 
 /// Time limit for unlocking keys that are stored encrypted. scrypt takes seconds for each service.
-pub const UNLOCK_SECONDS_MAX: u64 = 120;
+pub(crate) const UNLOCK_SECONDS_MAX: u64 = 120;
 
 /// Time limit of `rustbalance descriptor verify`, which asks the HSDirs which descriptors they
 /// hold. The limit allows for four rounds of queries, and a margin.

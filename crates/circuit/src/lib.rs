@@ -13,8 +13,6 @@
 //! the protocol, the engine closes only that circuit, with a [`CloseCause`].
 //! `rustbalance_tor::engine` drives the engine and does its I/O.
 
-#![warn(unreachable_pub)]
-
 mod answer;
 mod buffer;
 pub mod cell;

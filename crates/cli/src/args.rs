@@ -4,15 +4,15 @@ pub(crate) mod help;
 mod run;
 mod target;
 
-pub use self::run::RunArgs;
+pub(crate) use self::run::RunArgs;
 pub(crate) use self::run::{RUN_LONG, parse_backend_address};
-pub use self::target::Target;
+pub(crate) use self::target::Target;
 
 /// Exit code: the command failed.
-pub const EXIT_FAILED: u8 = 1;
+pub(crate) const EXIT_FAILED: u8 = 1;
 
 /// Exit code: the command line is wrong (`EX_USAGE` of sysexits.h).
-pub const EXIT_USAGE: u8 = 64;
+pub(crate) const EXIT_USAGE: u8 = 64;
 
 /// Exit code: the configuration is wrong (`EX_CONFIG` of sysexits.h).
-pub const EXIT_CONFIG: u8 = 78;
+pub(crate) const EXIT_CONFIG: u8 = 78;

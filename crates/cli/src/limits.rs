@@ -13,33 +13,33 @@ pub(crate) use rustbalance_vault::limits::*;
 
 /// How long a core (a worker thread) may hang. After this time the process exits, so that its
 /// supervisor can restart the process. With `WatchdogSec=30`, systemd's watchdog acts first.
-pub const CORE_HUNG_SECONDS_MAX: u64 = 60;
+pub(crate) const CORE_HUNG_SECONDS_MAX: u64 = 60;
 
 /// The longest log filter that `rustbalance log` may set, in bytes. The filter has to fit into the
 /// body of one request to the admin socket.
-pub const LOG_DIRECTIVES_BYTES_MAX: usize = 2048;
+pub(crate) const LOG_DIRECTIVES_BYTES_MAX: usize = 2048;
 
 /// The poll interval of `rustbalance events --follow` and of `rustbalance turbo`.
-pub const WATCH_MS: u64 = 1000;
+pub(crate) const WATCH_MS: u64 = 1000;
 
 /// How long `rustbalance turbo` waits until the wanted number of instances serve.
-pub const TURBO_SECONDS_WAIT_MAX: u64 = 60;
+pub(crate) const TURBO_SECONDS_WAIT_MAX: u64 = 60;
 
 /// The longest time between two polls of `rustbalance top`.
-pub const TOP_SECONDS_MAX: u64 = 60;
+pub(crate) const TOP_SECONDS_MAX: u64 = 60;
 
 /// The longest filter that `rustbalance top` accepts, in characters.
-pub const TOP_FILTER_CHARS_MAX: usize = 64;
+pub(crate) const TOP_FILTER_CHARS_MAX: usize = 64;
 
 /// The capacity of the queue that brings poll results, command results and signals to the event
 /// loop of `rustbalance top`.
-pub const TOP_EVENTS_WAITING_MAX: usize = 8;
+pub(crate) const TOP_EVENTS_WAITING_MAX: usize = 8;
 
 /// The most lines that `rustbalance top --once` prints.
-pub const TOP_ONCE_LINES_MAX: usize = 1000;
+pub(crate) const TOP_ONCE_LINES_MAX: usize = 1000;
 
 /// How long `hydra swap` waits for the HSDirs to accept the new descriptors.
-pub const HYDRA_SWAP_SECONDS_WAIT_MAX: u64 = 90;
+pub(crate) const HYDRA_SWAP_SECONDS_WAIT_MAX: u64 = 90;
 
 /// The poll interval of `rustbalance upgrade`.
 pub(crate) const UPGRADE_POLL_MS: u64 = 100;
@@ -59,14 +59,14 @@ pub(crate) const UPGRADE_ROLLBACK_SECONDS_MAX: u64 = 5;
 pub(crate) const UPGRADE_REPORTS_BYTES_MAX: u64 = 1 << 20;
 
 /// The capacity of the log thread's queue, in lines. Further lines are dropped.
-pub const LOG_LINES_WAITING_MAX: usize = 1024;
+pub(crate) const LOG_LINES_WAITING_MAX: usize = 1024;
 
 /// The longest field of a journald entry, in bytes; the rest is cut off. All fields of an entry go
 /// into one datagram, which a unix socket limits to 200 kB by default (`net.core.wmem_default`).
-pub const LOG_FIELD_BYTES_MAX: usize = 32 * 1024;
+pub(crate) const LOG_FIELD_BYTES_MAX: usize = 32 * 1024;
 
 /// How long an exiting process waits for its last log lines to be written.
-pub const LOG_FLUSH_MS_MAX: u64 = 1000;
+pub(crate) const LOG_FLUSH_MS_MAX: u64 = 1000;
 
 /// How long `check` and `doctor` wait for a backend on loopback. It accepts or refuses at once,
 /// unless its backlog is full or a packet filter drops the connection.

@@ -36,7 +36,7 @@ enum Failure {
 }
 
 /// Runs the command. `blocked_signals` are unblocked once the signal handlers are installed.
-pub fn run(args: &RunArgs, blocked_signals: Option<BlockedSignals>) -> ExitCode {
+pub(crate) fn run(args: &RunArgs, blocked_signals: Option<BlockedSignals>) -> ExitCode {
     // Take the inherited descriptors before any thread starts or any file is opened.
     let passed = passed::take(args.take_over).map_err(Failure::Failed);
     // A successor reports its progress to the `rustbalance upgrade` command, if one listens.

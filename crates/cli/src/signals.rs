@@ -13,7 +13,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
 
 /// Keeps signals blocked until it is dropped.
-pub struct BlockedSignals(SigSet);
+pub(crate) struct BlockedSignals(SigSet);
 
 /// Blocks SIGHUP, SIGTERM, SIGUSR1 and SIGUSR2. Call this before a second thread exists. A thread
 /// that starts while the signals are blocked inherits the mask, and never receives them.

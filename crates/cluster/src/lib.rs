@@ -26,8 +26,6 @@
 //!
 //! `node::cluster` connects this crate to the running services.
 
-#![warn(unreachable_pub)]
-
 mod access;
 pub mod blocking;
 mod candidates;

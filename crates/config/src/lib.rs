@@ -56,6 +56,6 @@ pub use self::service::{LinkRoute, ServiceConfig};
 pub use self::settings::{
     AddOnionDefaults, AdminConfig, CircuitEngine, ClusterConfig, ClusterHydraConfig, ClusterPace,
     ControlAddress, ControlConfig, CtorConfig, DASHBOARD_SERVICE, DASHBOARD_SOCKET, InstanceCount,
-    LogConfig, LogFormat, RouletteConfig, StackCount, TurboConfig, VaultConfig,
+    LogConfig, LogFormat, RouletteConfig, TurboConfig, VaultConfig,
 };
 pub use self::workload::workload;

@@ -20,7 +20,7 @@ use rustbalance_vault::config::Unlock;
 use crate::limits::INSTANCES_MAX;
 
 /// The default name of a service.
-pub const SERVICE_NAME_DEFAULT: &str = "main";
+pub(crate) const SERVICE_NAME_DEFAULT: &str = "main";
 
 /// The name of the onion service that serves the dashboard.
 pub const DASHBOARD_SERVICE: &str = "dashboard";
@@ -30,14 +30,14 @@ pub const DASHBOARD_SERVICE: &str = "dashboard";
 pub const DASHBOARD_SOCKET: &str = "dashboard.sock";
 
 /// The default name of the admin socket in the state directory.
-pub const ADMIN_SOCKET_DEFAULT: &str = "admin.sock";
+pub(crate) const ADMIN_SOCKET_DEFAULT: &str = "admin.sock";
 
 /// The default log filter: RustBalance from `info` up, and arti from `warn` up.
 ///
 /// Three parts of arti log only errors. `tor_netdir` would warn every second on small networks.
 /// `tor_circmgr::mgr` and `tor_dirmgr::bootstrap` would warn at each attempt while the network is
 /// down, and RustBalance reports that outage itself.
-pub const LOG_LEVEL_DEFAULT: &str =
+pub(crate) const LOG_LEVEL_DEFAULT: &str =
     "warn,rustbalance=info,tor_netdir=error,tor_circmgr::mgr=error,tor_dirmgr::bootstrap=error";
 
 /// Whether the table `[arti]` has the links to relays go through a proxy.
@@ -72,7 +72,7 @@ pub struct TurboConfig {
     /// The number of instances.
     pub instances: InstanceCount,
     /// The number of Tor stacks that the instances share.
-    pub stacks: StackCount,
+    pub(crate) stacks: StackCount,
     /// The Mbit/s that the service has to carry; see [`crate::capacity`].
     pub bandwidth_mbit: Option<u32>,
     /// Whether the file lacks `stacks`, so that `bandwidth_mbit` has chosen their number.
@@ -137,7 +137,7 @@ impl TurboConfig {
     /// Returns the number of guard sets that `stacks` Tor stacks use. The stacks are spread evenly
     /// over the source addresses. Stacks with the same address have separate sets, and stacks with
     /// different addresses can share a set.
-    pub fn guard_sets(&self, stacks: u16) -> u16 {
+    pub(crate) fn guard_sets(&self, stacks: u16) -> u16 {
         let sources = u16::try_from(self.source_addresses.len()).unwrap_or(u16::MAX).max(1);
         stacks.div_ceil(sources)
     }
@@ -154,7 +154,7 @@ pub enum InstanceCount {
 
 /// How many Tor stacks (guards, links, directory) the instances share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum StackCount {
+pub(crate) enum StackCount {
     /// A fixed number, at least one.
     Number(u16),
     /// One for each instance.

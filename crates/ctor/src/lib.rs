@@ -15,8 +15,6 @@
 //! use arti, parse descriptors or connect to backends. The files that it writes contain no secret:
 //! tor generates the instances' keys itself, and never gets a service's master key.
 
-#![warn(unreachable_pub)]
-
 mod control;
 pub mod daemon;
 #[cfg(any(test, fuzzing))]

@@ -8,8 +8,6 @@
 //! | [`tune`] | compares the kernel's settings with `tuning/*.toml`, and changes them |
 //! | [`doctor`] | finds problems that would affect a service on this machine |
 
-#![warn(unreachable_pub)]
-
 pub mod cpus;
 pub mod doctor;
 pub mod limits;

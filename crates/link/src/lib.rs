@@ -15,8 +15,6 @@
 //! [`handover`] passes open links to another process. [`stream`] opens the sockets, and
 //! [`registry`] and [`group`] have the state of all links of the process.
 
-#![warn(unreachable_pub)]
-
 mod attempts;
 mod connector;
 mod creates;

@@ -56,7 +56,7 @@ impl ChangeLock {
     }
 
     /// Whether this change is allowed now. Does not take the lock.
-    pub fn allows(&self, change: ChangeKind) -> bool {
+    pub(crate) fn allows(&self, change: ChangeKind) -> bool {
         (self.rule)(change).is_ok()
     }
 
@@ -70,7 +70,10 @@ impl ChangeLock {
     ///
     /// # Errors
     /// When the change is not allowed now.
-    pub fn begin_change(&self, change: ChangeKind) -> Result<MutexGuard<'_, ()>, ChangeError> {
+    pub(crate) fn begin_change(
+        &self,
+        change: ChangeKind,
+    ) -> Result<MutexGuard<'_, ()>, ChangeError> {
         let guard = self.lock();
         (self.rule)(change)?;
         Ok(guard)

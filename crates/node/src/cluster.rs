@@ -177,7 +177,7 @@ impl Cluster {
     }
 
     /// After a reload, replace the list of services whose keys come from another node.
-    pub fn reconfigure(&self, receiving: Vec<ReceivingService>) {
+    pub(crate) fn reconfigure(&self, receiving: Vec<ReceivingService>) {
         if let Some(local_node) = &self.0 {
             local_node.keys.set_receiving_services(receiving);
         }
@@ -209,7 +209,7 @@ impl Cluster {
 
     /// Stop being a member, so that another process on this machine can become one. Another node
     /// takes over publishing, and the listen address is freed soon.
-    pub fn stop_membership(&self) {
+    pub(crate) fn stop_membership(&self) {
         if let Some(local_node) = &self.0 {
             local_node.should_be_member.send_replace(false);
         }
@@ -288,31 +288,31 @@ impl Cluster {
     }
 
     /// If this node lacks keys of a service, returns a message with the cause and the remedy.
-    pub fn key_advice(&self, service: &ServiceShared) -> Option<String> {
+    pub(crate) fn key_advice(&self, service: &ServiceShared) -> Option<String> {
         self.0.as_ref()?.vault.advice(&service.onion)
     }
 
     /// Whether another node may be about to open keys that are locked since this process started.
     /// Is `false` after a minute at the latest.
-    pub fn expects_keys(&self) -> bool {
+    pub(crate) fn expects_keys(&self) -> bool {
         self.0.as_ref().is_some_and(|local_node| local_node.vault.expects_keys(clock::boot_time()))
     }
 
     /// Whether a service runs on credentials that no node can renew before `vault unlock`.
-    pub fn needs_unlock(&self, service: &ServiceShared) -> bool {
+    pub(crate) fn needs_unlock(&self, service: &ServiceShared) -> bool {
         self.0.as_ref().and_then(|node| node.vault.unlock_deadline(&service.onion)).is_some()
     }
 
     /// Returns a message if the nodes differ in whether they have a service, in its ports, or in
     /// its protections: anonymity, client authorization or proof of work.
-    pub fn difference(&self, service: &ServiceShared) -> Option<String> {
+    pub(crate) fn difference(&self, service: &ServiceShared) -> Option<String> {
         let local_node = self.0.as_ref().filter(|_| is_cluster_wide(service))?;
         local_node.protection_difference(service).or_else(|| local_node.port_difference(service))
     }
 
     /// How many instances of a service run on nodes that are selected for the descriptors, but do
     /// not answer or offer no point.
-    pub fn silent_instances(&self, service: &ServiceShared) -> usize {
+    pub(crate) fn silent_instances(&self, service: &ServiceShared) -> usize {
         let node = self.0.as_ref().and_then(|local_node| local_node.membership.node().ok());
         node.map_or(0, |node| status::silent_instances(&node, service))
     }
@@ -406,7 +406,7 @@ fn cannot_listen(address: SocketAddr, error: &std::io::Error) -> String {
 
 /// Returns an error message if the node's listen address cannot be bound now. The process can start
 /// anyway: it keeps trying to bind the address.
-pub fn address_problem(config: &ClusterConfig) -> Option<String> {
+pub(crate) fn address_problem(config: &ClusterConfig) -> Option<String> {
     let address = config.listen.filter(|_| config.enabled)?;
     TcpListener::bind(address).err().map(|error| cannot_listen(address, &error))
 }

@@ -21,7 +21,7 @@ pub struct Cores {
     /// The cores that run now.
     pub group: Arc<CoreGroup>,
     /// When the process started the data cores.
-    pub started_at: SystemTime,
+    pub(crate) started_at: SystemTime,
     /// How many data cores must be up for the start to complete.
     count: usize,
     /// The I/O driver that each core tries first.
@@ -67,7 +67,7 @@ impl Cores {
 
     /// Create the I/O driver of a data core. If no ring can be created, this core alone falls back
     /// to epoll, unless io_uring was explicitly requested.
-    pub fn driver(&self, core: u16) -> io::Result<Driver> {
+    pub(crate) fn driver(&self, core: u16) -> io::Result<Driver> {
         let (driver, io) = match Driver::for_data_core(self.io) {
             Ok(driver) => (driver, self.io),
             Err(error) if self.io == Io::Uring && self.falls_back => {
@@ -81,25 +81,25 @@ impl Cores {
     }
 
     /// Record that a data core is up: it runs, and has joined [`Self::group`].
-    pub fn note_up(&self) {
+    pub(crate) fn note_up(&self) {
         self.up_count.fetch_add(1, Ordering::Release);
         self.core_up.notify_one();
     }
 
     /// Wait until every data core is up. Only the control core may call this.
-    pub async fn all_up(&self) {
+    pub(crate) async fn all_up(&self) {
         while self.up_count.load(Ordering::Acquire) < self.count {
             self.core_up.notified().await;
         }
     }
 
     /// The I/O driver of a data core; `None` before the core has started.
-    pub fn io_of(&self, core: u16) -> Option<Io> {
+    pub(crate) fn io_of(&self, core: u16) -> Option<Io> {
         self.drivers.of(core)
     }
 
     /// The name of the driver that all data cores use, or `mixed`.
-    pub fn io_summary(&self) -> String {
+    pub(crate) fn io_summary(&self) -> String {
         self.drivers.summary(self.io)
     }
 

@@ -47,7 +47,7 @@ pub struct DaemonOptions {
     /// How many daemons run.
     pub instances: u16,
     /// The CPUs to which the daemons are pinned, round-robin; empty for no pinning.
-    pub cpus: Vec<usize>,
+    pub(crate) cpus: Vec<usize>,
     /// The path of tor.
     pub binary: PathBuf,
     /// The last lines of every daemon's torrc: see [`torrc_lines`].
@@ -114,7 +114,7 @@ fn locate_files(config: &FullConfig) -> Result<(PathBuf, String), Vec<String>> {
 ///
 /// # Errors
 /// The I/O error, with the directory's path.
-pub fn make_directories(
+pub(crate) fn make_directories(
     state_dir: &Path,
     mut daemons: impl Iterator<Item = u16>,
 ) -> Result<(), String> {
@@ -146,7 +146,7 @@ impl Daemons {
 
     /// Set the wanted number of daemons. Returns `false`, and changes nothing, if daemons are
     /// wanted but the process started without any: the path of tor is unknown then.
-    pub fn set_wanted_count(&self, count: u16) -> bool {
+    pub(crate) fn set_wanted_count(&self, count: u16) -> bool {
         let is_possible = count == 0 || self.options.instances > 0;
         if is_possible {
             self.wanted_count.send_if_modified(|wanted| std::mem::replace(wanted, count) != count);
@@ -155,7 +155,7 @@ impl Daemons {
     }
 
     /// Whether `config` gives the daemons other extra lines than they have. Blocks.
-    pub fn has_other_extra(&self, config: &FullConfig) -> bool {
+    pub(crate) fn has_other_extra(&self, config: &FullConfig) -> bool {
         let have_daemons = self.options.instances > 0 && config.ctor.instances > 0;
         have_daemons && locate_files(config).is_ok_and(|(_, extra)| extra != self.options.extra)
     }
@@ -214,7 +214,7 @@ impl Daemons {
     }
 
     /// If `external` is a daemon, returns the address of that daemon's listener for `service`.
-    pub fn listener_of(
+    pub(crate) fn listener_of(
         &self,
         service: &ServiceShared,
         external: &ExternalInstance,

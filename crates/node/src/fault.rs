@@ -33,7 +33,7 @@ use rustbalance_types::whole_file;
 ///
 /// # Panics
 /// When a `core-died` or `core-dying` fault is due.
-pub async fn inject_into_data_core(core: u16) {
+pub(crate) async fn inject_into_data_core(core: u16) {
     static FAULTS_INJECTED: AtomicU32 = AtomicU32::new(0);
     // Each fault's name, and how often it happens in all.
     for (name, times) in [("core-died", 1), ("core-dying", 8), ("core-hung", 1)] {
@@ -58,7 +58,7 @@ pub async fn inject_into_data_core(core: u16) {
 ///
 /// # Panics
 /// With the fault `control-died`.
-pub fn inject_into_control_core() {
+pub(crate) fn inject_into_control_core() {
     let is_planned = std::env::var("RUSTBALANCE_FAULT").is_ok_and(|fault| fault == "control-died");
     assert!(!is_planned, "a fault that a test has asked for");
 }
@@ -69,12 +69,12 @@ fn argument<T: FromStr>(name: &str) -> Option<T> {
 }
 
 /// The number of rendezvous circuits that a core may build at a time, with the fault `slots`.
-pub fn rendezvous_slots() -> Option<usize> {
+pub(crate) fn rendezvous_slots() -> Option<usize> {
     argument("slots")
 }
 
 /// The age limit of clients' circuits, with the fault `age`.
-pub fn circuit_age_max() -> Option<Duration> {
+pub(crate) fn circuit_age_max() -> Option<Duration> {
     argument("age").map(Duration::from_secs)
 }
 
@@ -104,7 +104,7 @@ pub(crate) fn silence(service: &Service) {
 }
 
 /// With the fault `unready`, wait until its file no longer exists.
-pub async fn while_unready() {
+pub(crate) async fn while_unready() {
     while argument::<PathBuf>("unready").is_some_and(|file| file.exists()) {
         runtime::sleep(Duration::from_millis(20)).await;
     }

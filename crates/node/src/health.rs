@@ -18,7 +18,7 @@
 //! another machine serves every port. If all instances that have points would give up their share,
 //! all keep it.
 
-pub mod recent;
+pub(crate) mod recent;
 pub mod serving;
 
 use std::sync::Arc;

@@ -92,7 +92,7 @@ impl Hydra {
     }
 
     /// Use these `[hydra]` rules from now on.
-    pub fn configure(&self, rules: HydraConfig) {
+    pub(crate) fn configure(&self, rules: HydraConfig) {
         let mut current = self.rules.lock();
         self.instances.set_standbys(if rules.mode == HydraMode::Off { 0 } else { rules.standby });
         *current = rules;
@@ -251,7 +251,7 @@ impl Hydra {
     }
 
     /// Raises the baseline of a service's instances to that of the process before an upgrade.
-    pub fn inherit_baseline(&self, service: &Arc<ServiceShared>, baseline: f64) {
+    pub(crate) fn inherit_baseline(&self, service: &Arc<ServiceShared>, baseline: f64) {
         self.with_watch(service, |watch| {
             sync_instances(
                 &mut watch.detectors,
@@ -263,7 +263,7 @@ impl Hydra {
     }
 
     /// An instance's baseline: its usual number of introductions a second.
-    pub fn baseline(
+    pub(crate) fn baseline(
         &self,
         service: &Arc<ServiceShared>,
         local: &Arc<LocalInstance>,

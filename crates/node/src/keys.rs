@@ -12,7 +12,7 @@
 
 pub(crate) mod provided_keys;
 pub mod receiving;
-pub mod stored_credentials;
+pub(crate) mod stored_credentials;
 #[cfg(feature = "cluster")]
 pub(crate) mod transfer;
 pub mod vault;

@@ -9,7 +9,7 @@ use tokio::sync::watch;
 
 /// Call `make_task` for each member when it enters the list, and run the returned future to
 /// completion. Never returns.
-pub async fn for_each<T, F: Future<Output = ()>>(
+pub(crate) async fn for_each<T, F: Future<Output = ()>>(
     mut list: watch::Receiver<Vec<Arc<T>>>,
     mut make_task: impl FnMut(Arc<T>) -> F,
 ) {

@@ -40,7 +40,7 @@ use crate::traffic::listeners::Listeners;
 
 /// The memory limit of the process, and a way to release cached memory.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct MemoryBudget {
+pub(crate) struct MemoryBudget {
     /// The limit in bytes; `None` for no limit.
     pub max: Option<u64>,
     /// A function that releases the calling thread's allocator cache; see `Launch::trim`.
@@ -171,7 +171,7 @@ impl BudgetState {
 }
 
 /// Enforces the memory budget, and reports the process's memory use.
-pub struct Memory {
+pub(crate) struct Memory {
     budget: MemoryBudget,
     /// Whether memory is short, as every core sees it.
     pub overload: Arc<Overload>,
@@ -181,17 +181,17 @@ pub struct Memory {
 
 impl Memory {
     /// Create the component. It does nothing until [`Self::watch`] runs.
-    pub fn new(budget: MemoryBudget, overload: &Arc<Overload>) -> Memory {
+    pub(crate) fn new(budget: MemoryBudget, overload: &Arc<Overload>) -> Memory {
         Memory { budget, overload: Arc::clone(overload), sockets_bytes: AtomicU64::new(0) }
     }
 
     /// Returns the kernel's memory in the process's sockets; 0 without a budget.
-    pub fn sockets_bytes(&self) -> u64 {
+    pub(crate) fn sockets_bytes(&self) -> u64 {
         self.sockets_bytes.load(Ordering::Relaxed)
     }
 
     /// The memory in use, and the counts of refused clients and closed circuits.
-    pub fn status(&self) -> MemoryStatus {
+    pub(crate) fn status(&self) -> MemoryStatus {
         use rustbalance_types::overload::ClosedFor::{Bytes, Idle, Unused};
         let closed = |reason| self.overload.closed_total(reason);
         let resident = memory::resident();
@@ -213,7 +213,7 @@ impl Memory {
 
     /// Keep the process within its budget, and its cores within their limit of circuits, for as
     /// long as the future is polled.
-    pub async fn watch(
+    pub(crate) async fn watch(
         &self,
         registry: &ServiceRegistry,
         listeners: &Listeners,

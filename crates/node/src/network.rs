@@ -6,7 +6,7 @@
 //! | `bootstrap`, `outages` | the progress of the directory download; the end of an outage |
 //! | `link_ports` | the file with the links' ports |
 
-pub mod bootstrap;
-pub mod link_ports;
-pub mod outages;
-pub mod stacks;
+pub(crate) mod bootstrap;
+pub(crate) mod link_ports;
+pub(crate) mod outages;
+pub(crate) mod stacks;

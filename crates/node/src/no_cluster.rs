@@ -19,7 +19,7 @@ use crate::services::registry::{ServiceRegistry, ServiceShared};
 use crate::traffic::listeners::Listeners;
 
 /// A stub for the cluster component: every method does nothing, or refuses.
-pub struct Cluster;
+pub(crate) struct Cluster;
 
 /// Returns an error message if `[cluster]` is enabled, because this build cannot start with it.
 pub fn problem(config: &ClusterConfig) -> Option<String> {
@@ -34,7 +34,7 @@ pub fn address_problem(_: &ClusterConfig) -> Option<String> {
 
 impl Cluster {
     /// Ignores its arguments, and always succeeds.
-    pub fn new(
+    pub(crate) fn new(
         _: &ClusterConfig,
         _: Vec<ReceivingService>,
         _: &Arc<ServiceRegistry>,
@@ -46,44 +46,44 @@ impl Cluster {
     }
 
     /// Does nothing: no keys come from other nodes.
-    pub fn reconfigure(&self, _: Vec<ReceivingService>) {}
+    pub(crate) fn reconfigure(&self, _: Vec<ReceivingService>) {}
 
     /// Does nothing: there is no cluster thread to start.
-    pub fn start(&self) -> std::io::Result<()> {
+    pub(crate) fn start(&self) -> std::io::Result<()> {
         Ok(())
     }
 
     /// Does nothing: there is no membership to begin.
-    pub fn start_membership(&self, _: bool) {}
+    pub(crate) fn start_membership(&self, _: bool) {}
 
     /// Does nothing: there is no membership to stop.
-    pub fn stop_membership(&self) {}
+    pub(crate) fn stop_membership(&self) {}
 
     /// Returns at once: there is no other node to hand publishing over to.
-    pub async fn end(&self) {}
+    pub(crate) async fn end(&self) {}
 
     /// Never returns.
-    pub async fn run(&self, _: &ServiceRegistry, _: &Hydra) {
+    pub(crate) async fn run(&self, _: &ServiceRegistry, _: &Hydra) {
         std::future::pending().await
     }
 
     /// Returns `None`: no other machine publishes, so descriptor uploads need no check (fence).
-    pub fn fence(&self, _: &Arc<ServiceShared>) -> Option<Arc<dyn Fence>> {
+    pub(crate) fn fence(&self, _: &Arc<ServiceShared>) -> Option<Arc<dyn Fence>> {
         None
     }
 
     /// Never returns.
-    pub async fn run_service(&self, _: &ServiceShared) {
+    pub(crate) async fn run_service(&self, _: &ServiceShared) {
         std::future::pending().await
     }
 
     /// Never returns.
-    pub async fn close_absent_points(&self, _: &dyn EstablishShared) {
+    pub(crate) async fn close_absent_points(&self, _: &dyn EstablishShared) {
         std::future::pending().await
     }
 
     /// Refuses every command.
-    pub fn command(
+    pub(crate) fn command(
         &self,
         _: ClusterCommand,
     ) -> BoxFuture<'static, Result<ClusterAnswer, AdminError>> {
@@ -92,7 +92,7 @@ impl Cluster {
     }
 
     /// Refuses every command.
-    pub fn command_vault(
+    pub(crate) fn command_vault(
         &self,
         _: rustbalance_admin::ClusterVaultCommand,
     ) -> BoxFuture<'static, Result<rustbalance_admin::ClusterVaultAnswer, AdminError>> {
@@ -102,7 +102,7 @@ impl Cluster {
     }
 
     /// Succeeds at once: no other node has to store the removal of a client.
-    pub async fn confirm_removal(
+    pub(crate) async fn confirm_removal(
         &self,
         _: String,
         _: String,
@@ -111,50 +111,50 @@ impl Cluster {
     }
 
     /// Returns `None`: no keys are expected from other nodes.
-    pub fn key_advice(&self, _: &ServiceShared) -> Option<String> {
+    pub(crate) fn key_advice(&self, _: &ServiceShared) -> Option<String> {
         None
     }
 
     /// Returns `false`: no keys come from other nodes.
-    pub fn expects_keys(&self) -> bool {
+    pub(crate) fn expects_keys(&self) -> bool {
         false
     }
 
     /// Returns `false`: no other node renews credentials.
-    pub fn needs_unlock(&self, _: &ServiceShared) -> bool {
+    pub(crate) fn needs_unlock(&self, _: &ServiceShared) -> bool {
         false
     }
 
     /// Returns `None`: there are no other nodes with which to compare the service.
-    pub fn difference(&self, _: &ServiceShared) -> Option<String> {
+    pub(crate) fn difference(&self, _: &ServiceShared) -> Option<String> {
         None
     }
 
     /// Returns `false`: there are no other nodes.
-    pub fn can_hand_over(&self) -> bool {
+    pub(crate) fn can_hand_over(&self) -> bool {
         false
     }
 
     /// Returns at once.
-    pub async fn hand_over(&self) {}
+    pub(crate) async fn hand_over(&self) {}
 
     /// Returns 0: there are no other nodes whose instances could fail to answer.
-    pub fn silent_instances(&self, _: &ServiceShared) -> usize {
+    pub(crate) fn silent_instances(&self, _: &ServiceShared) -> usize {
         0
     }
 
     /// Returns `None`: there is no cluster.
-    pub fn publisher(&self) -> Option<String> {
+    pub(crate) fn publisher(&self) -> Option<String> {
         None
     }
 
     /// Returns the default status of Roulette, the rotation of the published nodes.
-    pub fn roulette(&self) -> RouletteStatus {
+    pub(crate) fn roulette(&self) -> RouletteStatus {
         RouletteStatus::default()
     }
 
     /// Returns `None`: there is no cluster.
-    pub fn status(&self) -> Option<ClusterStatus> {
+    pub(crate) fn status(&self) -> Option<ClusterStatus> {
         None
     }
 }

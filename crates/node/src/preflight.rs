@@ -365,7 +365,7 @@ pub(crate) fn check_standby(config: &FullConfig) -> Result<(), Vec<String>> {
 ///
 /// # Errors
 /// A sentence that names the first address that cannot be used.
-pub fn check_sources(config: &FullConfig) -> Result<(), String> {
+pub(crate) fn check_sources(config: &FullConfig) -> Result<(), String> {
     for source in &config.turbo.source_addresses {
         check_source(*source).map_err(|error| {
             format!("turbo.source_addresses: links cannot go out from {source}: {error}")
@@ -378,7 +378,7 @@ pub fn check_sources(config: &FullConfig) -> Result<(), String> {
 ///
 /// # Errors
 /// One sentence for each missing handler.
-pub fn check_handlers(config: &FullConfig, handlers: &Handlers) -> Result<(), Vec<String>> {
+pub(crate) fn check_handlers(config: &FullConfig, handlers: &Handlers) -> Result<(), Vec<String>> {
     let services = config.services.iter();
     let missing: Vec<_> =
         services.flat_map(|service| missing_handlers(service, handlers)).collect();

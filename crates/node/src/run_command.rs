@@ -24,7 +24,7 @@ pub enum RunCommand {
 
 impl RunCommand {
     /// Whether the process or the service is waiting for its streams to end, or has stopped.
-    pub fn is_draining(self) -> bool {
+    pub(crate) fn is_draining(self) -> bool {
         self == RunCommand::ServeLast || self >= RunCommand::Drain
     }
 }

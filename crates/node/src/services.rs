@@ -10,10 +10,10 @@
 //! | `test_circuits` | the circuits of a program's test |
 
 pub(crate) mod added;
-pub mod clients;
+pub(crate) mod clients;
 pub(crate) mod handlers;
-pub mod hostname_files;
-pub mod onion_clients;
+pub(crate) mod hostname_files;
+pub(crate) mod onion_clients;
 pub mod registry;
-pub mod served;
-pub mod test_circuits;
+pub(crate) mod served;
+pub(crate) mod test_circuits;

@@ -39,7 +39,7 @@ use crate::run_command::RunCommand;
 use crate::services::registry::{ServiceRegistry, ServiceShared};
 
 /// The threads that carry the in-process instances.
-pub trait InstanceThreads: Send + Sync {
+pub(crate) trait InstanceThreads: Send + Sync {
     /// How many CPUs the threads may run on.
     fn cpus(&self) -> usize;
 
@@ -52,7 +52,7 @@ pub trait InstanceThreads: Send + Sync {
 
 /// Why an instance could not be added or removed.
 #[derive(Debug, thiserror::Error)]
-pub enum AddError {
+pub(crate) enum AddError {
     /// The list of instances is full, or refuses the change.
     #[error(transparent)]
     Instances(#[from] InstancesError),
@@ -62,7 +62,7 @@ pub enum AddError {
 }
 
 /// Brings the number of instances to the target.
-pub struct Turbo {
+pub(crate) struct Turbo {
     /// The target; `None` if the number of instances cannot change.
     target: Option<watch::Sender<TurboOptions>>,
     instances: Arc<Instances>,
@@ -80,7 +80,7 @@ type Draining = Vec<(Arc<InstanceEntry>, Instant)>;
 impl Turbo {
     /// Create the component. `options` has the first target, or is `None` if the number of
     /// instances cannot change.
-    pub fn new(
+    pub(crate) fn new(
         options: Option<TurboOptions>,
         threads: Arc<dyn InstanceThreads>,
         cores: &Arc<Cores>,
@@ -101,7 +101,7 @@ impl Turbo {
 
     /// The kind of instance (in-process, or C tor daemon) whose number can change; `None` if the
     /// number is fixed.
-    pub fn engine(&self) -> Option<Engine> {
+    pub(crate) fn engine(&self) -> Option<Engine> {
         self.target.as_ref().map(|target| target.borrow().engine)
     }
 
@@ -110,7 +110,7 @@ impl Turbo {
     ///
     /// # Errors
     /// [`AdminError`]; nothing has changed then.
-    pub fn command(&self, command: TurboCommand) -> Result<TurboStatus, AdminError> {
+    pub(crate) fn command(&self, command: TurboCommand) -> Result<TurboStatus, AdminError> {
         let Some(sender) = &self.target else {
             let text = "this process has no instances that Turbo can add or remove";
             return Err(AdminError::new(AdminErrorKind::Config, text));
@@ -143,7 +143,7 @@ impl Turbo {
 
     /// Apply a reloaded configuration. If its number of instances has changed, that number replaces
     /// the operator's choice. The caller holds the lock of [`ChangeLock`].
-    pub fn configure(&self, options: TurboOptions) {
+    pub(crate) fn configure(&self, options: TurboOptions) {
         let Some(sender) = &self.target else { return };
         if sender.borrow().configured.0 == options.configured.0 {
             return;
@@ -166,7 +166,7 @@ impl Turbo {
     }
 
     /// The target, and the progress towards it.
-    pub fn status(&self) -> TurboStatus {
+    pub(crate) fn status(&self) -> TurboStatus {
         let entries = self.instances.all();
         let cores = u16::try_from(self.threads.cpus()).unwrap_or(u16::MAX);
         let served = self.registry.configured();
@@ -246,7 +246,7 @@ impl Turbo {
 
     /// Add and remove instances to match the target, for as long as the future is polled. Runs on
     /// the control core.
-    pub async fn run(&self) {
+    pub(crate) async fn run(&self) {
         let Some(sender) = &self.target else { return std::future::pending().await };
         let mut target = sender.subscribe();
         let error_log = Repeats::new();

@@ -31,8 +31,6 @@
 //! instances](external) report points with keys of their own; the publisher merges those points
 //! like all others.
 
-#![warn(unreachable_pub)]
-
 pub mod admission;
 pub mod config;
 pub mod defence;

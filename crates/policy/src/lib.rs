@@ -12,8 +12,6 @@
 //! events. The crate `node` runs Hydra and Turbo, and a cluster's leader runs Roulette.
 //! Roulette does not choose the node that uploads the descriptors; `cluster::draw` does that.
 
-#![warn(unreachable_pub)]
-
 pub mod hydra;
 pub mod limits;
 pub mod roulette;

@@ -38,8 +38,6 @@
 //! Two reasons are avoided: clients report EXITPOLICY as "not allowed by ruleset", and abandon the
 //! circuit after INTERNAL.
 
-#![warn(unreachable_pub)]
-
 mod activity;
 mod backend;
 pub mod buffers;

@@ -19,8 +19,6 @@
 //! so they need not know which driver a core has. This crate knows nothing of Tor: the links to
 //! relays are in `rustbalance_link`.
 
-#![warn(unreachable_pub)]
-
 pub mod blocking;
 mod branch;
 mod busy;

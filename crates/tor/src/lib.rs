@@ -9,8 +9,6 @@
 //! its rendezvous circuits from the circuit [`engine`]. Nothing here depends on the code of our
 //! onion services.
 
-#![warn(unreachable_pub)]
-
 mod advance_builds;
 pub mod attempts;
 pub mod circuits;

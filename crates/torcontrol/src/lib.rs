@@ -16,8 +16,6 @@
 //!
 //! Replies have the same status codes and texts as in tor 0.4.9. A test compares them with tor's.
 
-#![warn(unreachable_pub)]
-
 mod add_onion;
 mod arguments;
 mod controlled;

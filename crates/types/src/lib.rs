@@ -16,8 +16,6 @@
 //! | time, locks | [`clock`], [`timers`], [`sync`] |
 //! | large slices, addresses, messages | [`copy`], [`ip`], [`text`] |
 
-#![warn(unreachable_pub)]
-
 pub mod allowance;
 pub mod bounded_file;
 pub mod capacity;

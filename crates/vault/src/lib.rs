@@ -19,8 +19,6 @@
 //! derived. Every signature is made with an expanded key (scalar and nonce prefix) through arti's
 //! types, never a bare scalar.
 
-#![warn(unreachable_pub)]
-
 mod address;
 pub mod authorized_clients;
 pub mod certificate_request;

@@ -14,7 +14,7 @@ use support::nodes::{Node, taken};
 const LAPSE: Duration = Duration::from_millis(2 * CLUSTER_LEASE_MS);
 
 /// The port at which other nodes reach this one.
-pub fn port(node: &Node) -> u16 {
+pub(crate) fn port(node: &Node) -> u16 {
     let mut lines = node.spec.turbo_lines.lines();
     let listen = lines.find_map(|line| line.strip_prefix("listen = \"127.0.0.1:"));
     listen.and_then(|rest| rest.trim_end_matches('"').parse().ok()).expect("it has one")
@@ -22,12 +22,12 @@ pub fn port(node: &Node) -> u16 {
 
 /// Let no packet through from the first node of each pair to the port of the second. Takes the
 /// place of what was said before.
-pub fn cut(nodes: &[Node], pairs: &[(usize, usize)]) {
+pub(crate) fn cut(nodes: &[Node], pairs: &[(usize, usize)]) {
     drop_packets(&between_ports(nodes, pairs));
 }
 
 /// Returns the matches of nftables for the packets that [`cut`] drops.
-pub fn between_ports(nodes: &[Node], pairs: &[(usize, usize)]) -> Vec<String> {
+pub(crate) fn between_ports(nodes: &[Node], pairs: &[(usize, usize)]) -> Vec<String> {
     let rule = |(from, to): &(usize, usize)| {
         format!("{} tcp dport {}", sent_by(&nodes[*from]), port(&nodes[*to]))
     };
@@ -35,12 +35,12 @@ pub fn between_ports(nodes: &[Node], pairs: &[(usize, usize)]) -> Vec<String> {
 }
 
 /// Returns the match of nftables for all packets of a node.
-pub fn sent_by(node: &Node) -> String {
+pub(crate) fn sent_by(node: &Node) -> String {
     format!("meta skgid {}", node.spec.group.expect("root runs this"))
 }
 
 /// Drops the packets of these `matches`, and no others.
-pub fn drop_packets(matches: &[String]) {
+pub(crate) fn drop_packets(matches: &[String]) {
     let rules = format!(
         "table inet nodes\ndelete table inet nodes\ntable inet nodes {{\n chain out {{\n  type \
          filter hook output priority 0;\n{} }}\n}}\n",
@@ -53,7 +53,7 @@ pub fn drop_packets(matches: &[String]) {
 }
 
 /// All ways between nodes of different sides.
-pub fn between(sides: &[&[usize]]) -> Vec<(usize, usize)> {
+pub(crate) fn between(sides: &[&[usize]]) -> Vec<(usize, usize)> {
     let side = |node: &usize| sides.iter().position(|side| side.contains(node));
     let all: Vec<usize> = sides.concat();
     let pairs = all.iter().flat_map(|from| all.iter().map(move |to| (*from, *to)));
@@ -61,7 +61,7 @@ pub fn between(sides: &[&[usize]]) -> Vec<(usize, usize)> {
 }
 
 /// Descriptors that HSDirs have taken from each node.
-pub fn uploads(nodes: &[Node]) -> Vec<u64> {
+pub(crate) fn uploads(nodes: &[Node]) -> Vec<u64> {
     nodes.iter().map(|node| taken(node).expect("it answers")).collect()
 }
 
@@ -71,7 +71,7 @@ pub fn uploads(nodes: &[Node]) -> Vec<u64> {
 ///
 /// A publisher keeps its right until its lease ends, and a round that it has begun goes on until
 /// then. So uploads of a side without a majority count only after [`LAPSE`].
-pub fn one_side_publishes(
+pub(crate) fn one_side_publishes(
     nodes: &[Node],
     sides: &[&[usize]],
     seconds: u64,

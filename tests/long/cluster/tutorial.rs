@@ -1,6 +1,6 @@
 //! The tutorial `docs/tutorials/cluster.md`, word for word, as root on three machines with systemd.
 
-pub mod container;
+pub(crate) mod container;
 
 use std::collections::BTreeMap;
 use std::process::Command;

@@ -36,13 +36,13 @@ exec env --ignore-environment PATH=/usr/bin XDG_STATE_HOME=/data \
 const STOP_SECONDS_MAX: u64 = 45;
 
 /// An unpacked image, with what is mounted into it.
-pub struct Image {
+pub(crate) struct Image {
     /// `root`, `volume`, `main.key`.
     dir: tempfile::TempDir,
 }
 
 /// A container that runs.
-pub struct Running {
+pub(crate) struct Running {
     /// `unshare`, which ends the container when it ends.
     pub child: Child,
     /// What the container says.
@@ -79,7 +79,7 @@ fn confined<T: Send>(run: impl FnOnce() -> T + Send) -> T {
 
 impl Image {
     /// Unpack the one layer of an archive.
-    pub fn unpack(archive: &Path) -> Image {
+    pub(crate) fn unpack(archive: &Path) -> Image {
         let dir = tempfile::tempdir().expect("a temporary directory can be made");
         let unpack = r#"
             mkdir root volume layout
@@ -97,12 +97,12 @@ impl Image {
     }
 
     /// Write a file that the engine mounts.
-    pub fn write(&self, path: &str, text: &str) {
+    pub(crate) fn write(&self, path: &str, text: &str) {
         std::fs::write(self.dir.path().join("root").join(path), text).expect("it is writable");
     }
 
     /// A new volume, whose root has this owner and mode and group 65532.
-    pub fn volume(&self, owner: u32, mode: &str) {
+    pub(crate) fn volume(&self, owner: u32, mode: &str) {
         let make = format!(
             "rm --recursive volume && mkdir volume && chown {owner}:65532 volume && \
              chmod {mode} volume"
@@ -122,14 +122,14 @@ impl Image {
     }
 
     /// Run a command to its end; its exit code and both streams.
-    pub fn run(&self, arguments: &[&str]) -> (Option<i32>, String) {
+    pub(crate) fn run(&self, arguments: &[&str]) -> (Option<i32>, String) {
         let output = confined(|| self.command(arguments).output()).expect("there is unshare");
         let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
         (output.status.code(), text)
     }
 
     /// Start the image's own command.
-    pub fn start(&self, lab: &Lab) -> Running {
+    pub(crate) fn start(&self, lab: &Lab) -> Running {
         let arguments = ["run", "--config", "/etc/rustbalance/rustbalance.toml"];
         let started = confined(|| lab.spawn_logged(&mut self.command(&arguments)));
         let (child, log) = started.expect("there is unshare");
@@ -137,7 +137,7 @@ impl Image {
     }
 
     /// The status document.
-    pub fn status(&self) -> Value {
+    pub(crate) fn status(&self) -> Value {
         let (code, text) = self.run(&["status", "--json"]);
         assert_eq!(code, Some(0), "{text}");
         serde_json::from_str(&text).expect("it is JSON")
@@ -146,7 +146,7 @@ impl Image {
 
 impl Running {
     /// SIGTERM to the container's first process, and its exit.
-    pub fn stop(&mut self) -> ExitStatus {
+    pub(crate) fn stop(&mut self) -> ExitStatus {
         let children = format!("/proc/{0}/task/{0}/children", self.child.id());
         let children = std::fs::read_to_string(children).expect("it runs");
         run(Command::new("kill").arg(children.trim()));

@@ -29,7 +29,7 @@ const QEMU: &str = "qemu-system-x86_64 -accel tcg -cpu max -smp 2 -m 3072 -nodef
     -device virtserialport,chardev=agent,name=agent";
 
 /// A running guest; ended when dropped.
-pub struct VirtualMachine {
+pub(crate) struct VirtualMachine {
     qemu: Child,
     log: Log,
     agent: BufReader<UnixStream>,
@@ -38,7 +38,7 @@ pub struct VirtualMachine {
 
 impl VirtualMachine {
     /// Boots a guest with the package, `scripts/` and the lab's tables (`lab.toml`) in `/share`.
-    pub fn boot(lab: &Lab, backends: &[String]) -> VirtualMachine {
+    pub(crate) fn boot(lab: &Lab, backends: &[String]) -> VirtualMachine {
         let dir = tempfile::tempdir().expect("a temporary directory can be made");
         let share = dir.path().join("share");
         std::os::unix::fs::symlink(disk(), dir.path().join("disk")).expect("the name is free");
@@ -75,18 +75,18 @@ impl VirtualMachine {
     }
 
     /// The directory that the guest reads as `/share`.
-    pub fn share(&self) -> PathBuf {
+    pub(crate) fn share(&self) -> PathBuf {
         self.dir.path().join("share")
     }
 
     /// Runs a script of `bash -e` as root, in `/share`.
-    pub fn run(&mut self, script: &str) -> Answer {
+    pub(crate) fn run(&mut self, script: &str) -> Answer {
         self.send(script);
         Answer { text: self.read(), code: self.read().parse().ok() }
     }
 
     /// Runs a script that has to succeed; returns its output.
-    pub fn does(&mut self, script: &str) -> String {
+    pub(crate) fn does(&mut self, script: &str) -> String {
         let started = clock::now();
         let Answer { code, text } = self.run(script);
         println!("# {script} ({} s)\n{text}", clock::since(started).as_secs());
@@ -95,14 +95,14 @@ impl VirtualMachine {
     }
 
     /// Waits until a command succeeds.
-    pub fn wait_for(&mut self, command: &str) {
+    pub(crate) fn wait_for(&mut self, command: &str) {
         let seconds = SECONDS_MAX / 2;
         self.does(&format!(
             "until {command}; do ((SECONDS < {seconds})); sleep 1; done >/dev/null"
         ));
     }
 
-    pub fn reboot(&mut self) {
+    pub(crate) fn reboot(&mut self) {
         self.send("systemctl reboot");
         // The agent may or may not answer before it ends.
         while !self.read().ends_with("booted") {}

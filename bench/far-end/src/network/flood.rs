@@ -23,7 +23,7 @@ const DOWNLOAD_AFTER: Duration = Duration::from_millis(500);
 /// The command `flood`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct FloodPlan {
+pub(crate) struct FloodPlan {
     onion: String,
     per_second: u32,
     seconds: f64,
@@ -52,7 +52,7 @@ struct Targets {
 
 impl Network {
     /// Returns the counts of the flood and of the paying users.
-    pub fn flood(&mut self, plan: &FloodPlan) -> Result<Value> {
+    pub(crate) fn flood(&mut self, plan: &FloodPlan) -> Result<Value> {
         let paying = (f64::from(plan.paying_per_second) * plan.seconds) as u64;
         ensure!(
             (0.0..=SECONDS_MAX).contains(&plan.seconds)

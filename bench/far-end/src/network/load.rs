@@ -29,7 +29,7 @@ const OFFERED_MAX: usize = 200_000;
 impl Network {
     /// So many new users meet the service at the first `relays` relays in turn, or at relays that
     /// they choose by weight, in a closed loop.
-    pub fn join(
+    pub(crate) fn join(
         &mut self,
         onion: &str,
         users: usize,
@@ -49,7 +49,7 @@ impl Network {
     }
 
     /// The same in an open loop. Returns the rate at which the links took the introductions.
-    pub fn offer(
+    pub(crate) fn offer(
         &mut self,
         onion: &str,
         users: usize,
@@ -88,14 +88,14 @@ impl Network {
     }
 
     /// Each of these users makes the request, in a closed loop.
-    pub fn transfer(&mut self, users: Range<usize>, request: Request) -> Result<()> {
+    pub(crate) fn transfer(&mut self, users: Range<usize>, request: Request) -> Result<()> {
         self.closed_loop(users, WAITING_MAX, |network, number| {
             network.users.begin(number, request, Instant::now())
         })
     }
 
     /// The same in an open loop.
-    pub fn transfer_at_rate(
+    pub(crate) fn transfer_at_rate(
         &mut self,
         users: Range<usize>,
         request: Request,
@@ -108,14 +108,14 @@ impl Network {
     }
 
     /// All these users upload at once. Returns the instant when they began, after sealing.
-    pub fn upload(&mut self, users: Range<usize>, bytes: u64) -> Result<Instant> {
+    pub(crate) fn upload(&mut self, users: Range<usize>, bytes: u64) -> Result<Instant> {
         let started = self.users.begin_uploads(users, bytes)?;
         self.turn_until(|network| network.users.is_idle())?;
         Ok(started)
     }
 
     /// Turns for so many seconds, and returns the payload that users have received meanwhile.
-    pub fn count_bytes(&mut self, seconds: f64) -> Result<u64> {
+    pub(crate) fn count_bytes(&mut self, seconds: f64) -> Result<u64> {
         ensure!((0.0..=600.0).contains(&seconds), "wait for 0 to 600 seconds");
         let until = Instant::now() + Duration::from_secs_f64(seconds);
         let before = self.users.received_bytes;

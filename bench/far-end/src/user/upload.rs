@@ -23,14 +23,14 @@ const BATCH_USERS: usize = 8;
 const SEALED_BYTES_MAX: u64 = 1 << 30;
 
 /// Sealed DATA cells, of which only the last can call for a SENDME.
-pub struct Burst {
+pub(crate) struct Burst {
     cells: Vec<Cell>,
     last_tag: Tag,
 }
 
 /// The DATA cells of a circuit that the service has not acknowledged.
 #[derive(Default)]
-pub struct Window {
+pub(crate) struct Window {
     /// Cells since the last one that calls for a SENDME.
     cells: u8,
     /// The tags that the next SENDMEs must quote.
@@ -38,14 +38,14 @@ pub struct Window {
 }
 
 impl Window {
-    pub fn note_sent(&mut self, cells: u8, last_tag: Tag) {
+    pub(crate) fn note_sent(&mut self, cells: u8, last_tag: Tag) {
         self.cells = (self.cells + cells) % SENDME_CELLS;
         if self.cells == 0 {
             self.tags.push_back(last_tag);
         }
     }
 
-    pub fn acknowledge(&mut self, sendme: &[u8]) -> Result<()> {
+    pub(crate) fn acknowledge(&mut self, sendme: &[u8]) -> Result<()> {
         let tag = self.tags.pop_front().context("a SENDME acknowledges nothing")?;
         ensure!(sendme.strip_prefix(&SENDME_HEADER) == Some(&tag), "a SENDME has a wrong tag");
         Ok(())
@@ -54,7 +54,7 @@ impl Window {
 
 impl Users {
     /// Begins an upload for each of these users, and returns the instant when all were sealed.
-    pub fn begin_uploads(&mut self, users: Range<usize>, bytes: u64) -> Result<Instant> {
+    pub(crate) fn begin_uploads(&mut self, users: Range<usize>, bytes: u64) -> Result<Instant> {
         let total = bytes.saturating_mul(users.len() as u64);
         ensure!(total <= SEALED_BYTES_MAX, "upload at most {SEALED_BYTES_MAX} bytes in all");
         for number in users.clone() {

@@ -9,7 +9,7 @@ use rustbalance_load::{
 use crate::server::{BIG, HELLO, Server, plan};
 
 /// An observer of nothing.
-pub struct Unobserved;
+pub(crate) struct Unobserved;
 
 impl Observer for Unobserved {}
 

@@ -24,16 +24,17 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
 /// What `/hello` answers.
-pub const HELLO: &str = "hello world";
+pub(crate) const HELLO: &str = "hello world";
 
 /// Its SHA-256.
-pub const HELLO_SHA256: &str = "b94d27b9934d3e08a52e52d7da7dabfac484efe37a5380ee9088f7ace2efcde9";
+pub(crate) const HELLO_SHA256: &str =
+    "b94d27b9934d3e08a52e52d7da7dabfac484efe37a5380ee9088f7ace2efcde9";
 
 /// Bytes of `/big`.
-pub const BIG: usize = 1_000_000;
+pub(crate) const BIG: usize = 1_000_000;
 
 /// A server; it ends with its runtime.
-pub struct Server {
+pub(crate) struct Server {
     /// Where it listens.
     pub address: SocketAddr,
     state: Arc<State>,
@@ -50,19 +51,19 @@ struct State {
 }
 
 /// An onion address that is well-formed, and that no service has.
-pub fn url(port: u16, path: &str) -> String {
+pub(crate) fn url(port: u16, path: &str) -> String {
     format!("http://{}d.onion:{port}{path}", "a".repeat(55))
 }
 
 /// A plan for some servers.
-pub fn plan(servers: &[&Server], port: u16, path: &str) -> Plan {
+pub(crate) fn plan(servers: &[&Server], port: u16, path: &str) -> Plan {
     let target: Target = url(port, path).parse().expect("a good URL");
     Plan::new(servers.iter().map(|server| server.address).collect(), target)
 }
 
 impl Server {
     /// A server on the runtime of the caller.
-    pub async fn start() -> Server {
+    pub(crate) async fn start() -> Server {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback");
         let address = listener.local_addr().expect("bound");
         let (users, requests, gate) =
@@ -80,7 +81,7 @@ impl Server {
     }
 
     /// A server on a thread of its own, for tests that run the binary.
-    pub fn start_apart() -> Server {
+    pub(crate) fn start_apart() -> Server {
         let (sender, receiver) = std::sync::mpsc::sync_channel(1);
         std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
@@ -93,27 +94,27 @@ impl Server {
     }
 
     /// The user name of each stream that was asked for, sorted.
-    pub fn users(&self) -> Vec<String> {
+    pub(crate) fn users(&self) -> Vec<String> {
         let mut users = self.state.users.lock().expect("no test panics with it").clone();
         users.sort_unstable();
         users
     }
 
     /// How many different user names there were.
-    pub fn different_users(&self) -> usize {
+    pub(crate) fn different_users(&self) -> usize {
         let mut users = self.users();
         users.dedup();
         users.len()
     }
 
     /// Wait until so many requests have come.
-    pub async fn wait_for_requests(&self, count: usize) {
+    pub(crate) async fn wait_for_requests(&self, count: usize) {
         let mut requests = self.state.requests.subscribe();
         requests.wait_for(|now| *now >= count).await.expect("the server runs");
     }
 
     /// Let `/gate` respond from now on.
-    pub fn open_gate(&self) {
+    pub(crate) fn open_gate(&self) {
         self.state.gate.send_replace(true);
     }
 }

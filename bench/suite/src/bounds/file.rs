@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, bail};
 
 /// The limit of a measured figure.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Bound {
+pub(crate) enum Bound {
     /// Written as a number.
     AtMost(f64),
     /// Written as `at least` and a number.
@@ -16,11 +16,11 @@ pub enum Bound {
 }
 
 /// Each bound and its goal, by its name.
-pub type Bounds = BTreeMap<String, (Bound, Option<f64>)>;
+pub(crate) type Bounds = BTreeMap<String, (Bound, Option<f64>)>;
 
 impl Bound {
     /// Returns by how much a figure misses the bound: 0 or less if the bound holds.
-    pub fn miss(self, measured: f64) -> f64 {
+    pub(crate) fn miss(self, measured: f64) -> f64 {
         match self {
             Bound::AtMost(limit) => measured - limit,
             Bound::AtLeast(limit) => limit - measured,
@@ -42,7 +42,7 @@ impl std::fmt::Display for Bound {
 /// # Errors
 /// When it cannot be read, a line is not a name and a number from 0 up, a goal is no better than
 /// its bound, or a name stands twice.
-pub fn read(path: &Path) -> Result<Bounds> {
+pub(crate) fn read(path: &Path) -> Result<Bounds> {
     let text =
         std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
     parse(&text).with_context(|| format!("cannot use {}", path.display()))

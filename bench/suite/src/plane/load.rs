@@ -15,7 +15,7 @@ use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 
 /// The CPU of load and backend; the subject has the next one.
-pub const LOAD_CPU: usize = 0;
+pub(crate) const LOAD_CPU: usize = 0;
 /// The longest wait for anything.
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -27,7 +27,7 @@ static NOISE: LazyLock<Vec<u8>> = LazyLock::new(|| {
 });
 
 /// Keep the calling thread on the CPU for load.
-pub fn pin() {
+pub(crate) fn pin() {
     let mut cpus = CpuSet::new();
     // A machine without it has one CPU, and everything is there.
     if cpus.set(LOAD_CPU).is_ok() {
@@ -36,7 +36,7 @@ pub fn pin() {
 }
 
 /// Let this process and its children have all the descriptors that they may.
-pub fn raise_file_limit() {
+pub(crate) fn raise_file_limit() {
     if let Ok((_, hard)) = getrlimit(Resource::RLIMIT_NOFILE) {
         // A load that lacks descriptors fails with an error of its own.
         let _ = setrlimit(Resource::RLIMIT_NOFILE, hard, hard);
@@ -45,7 +45,7 @@ pub fn raise_file_limit() {
 
 /// A backend in this process, for as long as the process runs or until it is killed.
 #[derive(Clone, Debug)]
-pub struct Backend {
+pub(crate) struct Backend {
     /// Where it listens.
     pub address: SocketAddr,
     /// The socket that listens.
@@ -64,7 +64,7 @@ impl Backend {
     ///
     /// # Errors
     /// When it cannot listen.
-    pub fn start() -> Result<Backend> {
+    pub(crate) fn start() -> Result<Backend> {
         Backend::with(|connection, _| {
             // The client sees any error.
             std::thread::spawn(move || answer(connection));
@@ -75,7 +75,7 @@ impl Backend {
     ///
     /// # Errors
     /// When it cannot listen.
-    pub fn start_mortal() -> Result<Backend> {
+    pub(crate) fn start_mortal() -> Result<Backend> {
         Backend::with(|connection, held| {
             if let Ok(copy) = connection.try_clone() {
                 held.lock().unwrap_or_else(PoisonError::into_inner).push(copy);
@@ -85,7 +85,7 @@ impl Backend {
     }
 
     /// End as a killed process does: the socket listens no more, and connections are reset.
-    pub fn kill(&self) {
+    pub(crate) fn kill(&self) {
         let listener = socket2::SockRef::from(&*self.listener);
         let _ = listener.shutdown(std::net::Shutdown::Both);
         for connection in self.held.lock().unwrap_or_else(PoisonError::into_inner).drain(..) {
@@ -174,7 +174,7 @@ fn on_threads(threads: usize, what: impl Fn(usize) -> Result<()> + Sync) -> Resu
 ///
 /// # Errors
 /// When one brings others, or too few.
-pub fn bulk(to: SocketAddr, streams: usize, bytes: usize) -> Result<()> {
+pub(crate) fn bulk(to: SocketAddr, streams: usize, bytes: usize) -> Result<()> {
     on_threads(streams, |_| {
         let mut connection = connect(to)?;
         connection.write_all(&[WANTS_BYTES])?;
@@ -210,7 +210,7 @@ fn ask(to: SocketAddr) -> Result<()> {
 ///
 /// # Errors
 /// When one is not answered.
-pub fn connections(to: SocketAddr, count: usize) -> Result<()> {
+pub(crate) fn connections(to: SocketAddr, count: usize) -> Result<()> {
     const THREADS: usize = 8;
     on_threads(THREADS, |_| (0..count / THREADS).try_for_each(|_| ask(to)))
 }
@@ -245,7 +245,7 @@ fn open_loop(to: SocketAddr, rate: f64, span: Duration) -> Result<(Histogram<u64
 
 /// What became of streams whose backend was killed, and of others.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Killed {
+pub(crate) struct Killed {
     /// Streams that were open at both backends, and ended.
     pub ended: usize,
     /// New connections that were made from the beginning to the end, and not answered.
@@ -263,7 +263,12 @@ pub struct Killed {
 ///
 /// # Errors
 /// When streams could not be opened.
-pub fn killed(to: SocketAddr, victim: &Backend, rate: f64, span: Duration) -> Result<Killed> {
+pub(crate) fn killed(
+    to: SocketAddr,
+    victim: &Backend,
+    rate: f64,
+    span: Duration,
+) -> Result<Killed> {
     const KEPT: usize = 64;
     let echo = |connection: &mut TcpStream| -> Result<()> {
         connection.write_all(&[WANTS_ECHO])?;
@@ -299,7 +304,7 @@ pub fn killed(to: SocketAddr, victim: &Backend, rate: f64, span: Duration) -> Re
 ///
 /// # Errors
 /// When none does.
-pub fn wait_for(to: SocketAddr) -> Result<()> {
+pub(crate) fn wait_for(to: SocketAddr) -> Result<()> {
     let begun = Instant::now();
     loop {
         match TcpStream::connect(to) {

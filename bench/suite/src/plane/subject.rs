@@ -17,7 +17,7 @@ const CONNECTIONS_MAX: usize = 1000;
 
 /// The program that is compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub(crate) enum Kind {
     /// RustBalance with this driver.
     RustBalance(&'static str),
     /// HAProxy in its TCP mode, with or without splice.
@@ -31,7 +31,7 @@ pub enum Kind {
 
 impl Kind {
     /// What tables call it.
-    pub fn name(self) -> String {
+    pub(crate) fn name(self) -> String {
         match self {
             Kind::RustBalance(io) => format!("RustBalance, {io}"),
             Kind::Haproxy { splice: true } => "HAProxy, splice".to_owned(),
@@ -43,7 +43,7 @@ impl Kind {
 
 /// A running one.
 #[derive(Debug)]
-pub struct Subject {
+pub(crate) struct Subject {
     /// What it is.
     pub kind: Kind,
     /// What tables call it.
@@ -68,7 +68,7 @@ impl Subject {
     ///
     /// # Errors
     /// When it does not.
-    pub fn start(kind: Kind, site: &Site, backends: &[&Backend]) -> Result<Subject> {
+    pub(crate) fn start(kind: Kind, site: &Site, backends: &[&Backend]) -> Result<Subject> {
         let to = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()?));
         let dir = site.lab.dir().join(format!("plane-{}", to.port()));
         std::fs::create_dir_all(&dir)?;

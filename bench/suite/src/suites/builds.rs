@@ -17,26 +17,26 @@ use crate::subject::{OTHER, Subject};
 use crate::windows::Windows;
 
 /// The suite's name.
-pub const NAME: &str = "builds";
+pub(crate) const NAME: &str = "builds";
 /// The measured binary, and the other one twice.
-pub const SUBJECTS: [&str; 3] = ["RustBalance", OTHER, "other binary (A/A)"];
+pub(crate) const SUBJECTS: [&str; 3] = ["RustBalance", OTHER, "other binary (A/A)"];
 
 /// Downloads at the highest rate.
-pub const DOWN: &str = "full vanguards, CGO, 64 downloads";
+pub(crate) const DOWN: &str = "full vanguards, CGO, 64 downloads";
 /// Uploads at the highest rate.
-pub const UP: &str = "full vanguards, CGO, 64 uploads";
+pub(crate) const UP: &str = "full vanguards, CGO, 64 uploads";
 /// The case that is like the public network.
-pub const SLOW: &str = "full vanguards, CGO, 2,000 slow circuits";
+pub(crate) const SLOW: &str = "full vanguards, CGO, 2,000 slow circuits";
 /// New clients in a closed loop.
-pub const SATURATED: &str = "full vanguards, CGO, new clients at saturation";
+pub(crate) const SATURATED: &str = "full vanguards, CGO, new clients at saturation";
 /// New clients in an open loop.
 const STEADY: &str = "full vanguards, CGO, new clients at a set rate";
 /// [`DOWN`] and [`UP`] through relays without CGO.
-pub const TOR1: [&str; 2] =
+pub(crate) const TOR1: [&str; 2] =
     ["full vanguards, tor1, 64 downloads", "full vanguards, tor1, 64 uploads"];
 
 /// The default configuration on one core, with relays that offer CGO.
-pub const DEFAULT: Setup = Setup { has_cgo: true, ..Setup::new(Mode::Full, 100) };
+pub(crate) const DEFAULT: Setup = Setup { has_cgo: true, ..Setup::new(Mode::Full, 100) };
 
 /// The windows that one start of the subjects is measured for, in each case.
 const WINDOWS: usize = 3;
@@ -49,7 +49,7 @@ const SLOW_BYTES_PER_SECOND: usize = 16_000;
 const SLOW_ROUND_TRIP_MS: usize = 300;
 /// Holds each congestion window at two SENDMEs. A download of seconds then goes as a long one does
 /// after slow start: each SENDME releases 31 cells.
-pub const STEADY_WINDOW: &[(&str, i64)] = &[
+pub(crate) const STEADY_WINDOW: &[(&str, i64)] = &[
     ("cc_cwnd_init", 62),
     ("cc_cwnd_min", 62),
     ("cc_vegas_alpha_onion", 0),
@@ -103,17 +103,17 @@ impl Group {
 }
 
 /// Steps that it takes.
-pub fn steps(level: Level, starts: usize) -> usize {
+pub(crate) fn steps(level: Level, starts: usize) -> usize {
     level.pick(5, 7, 7) * starts
 }
 
 /// Returns the ratio of RustBalance's figure to the other binary's.
-pub fn ratio(samples: &[Sample], case: (&str, &str), figure: &str) -> Option<f64> {
+pub(crate) fn ratio(samples: &[Sample], case: (&str, &str), figure: &str) -> Option<f64> {
     paired_ratio(samples, case, (SUBJECTS[0], &SUBJECTS[1..]), figure)
 }
 
 /// Returns the name and the program of each subject.
-pub fn binaries(site: &Site, other: Option<&Path>) -> Vec<(&'static str, PathBuf)> {
+pub(crate) fn binaries(site: &Site, other: Option<&Path>) -> Vec<(&'static str, PathBuf)> {
     let programs = [Some(&*site.rustbalance), other, other].into_iter().flatten();
     SUBJECTS.into_iter().zip(programs.map(Path::to_owned)).collect()
 }
@@ -122,7 +122,7 @@ pub fn binaries(site: &Site, other: Option<&Path>) -> Vec<(&'static str, PathBuf
 ///
 /// # Errors
 /// When a subject does not start, or results cannot be written.
-pub fn run(bench: &mut Bench, starts: usize, other: Option<&Path>) -> Result<()> {
+pub(crate) fn run(bench: &mut Bench, starts: usize, other: Option<&Path>) -> Result<()> {
     let users = bench.level.pick(4, 64, 64);
     for start in 0..starts {
         let group = Group::start(&bench.site, other, DEFAULT, (users, start))?;
@@ -139,7 +139,7 @@ pub fn run(bench: &mut Bench, starts: usize, other: Option<&Path>) -> Result<()>
 }
 
 /// Returns the table of this suite and of `users` for the report's first page; empty without a run.
-pub fn report(samples: &[Sample]) -> String {
+pub(crate) fn report(samples: &[Sample]) -> String {
     let bytes = [DOWN, UP, SLOW, TOR1[0], TOR1[1]].map(|case| (NAME, case, BYTE));
     let others = [
         (NAME, SATURATED, CLIENT),
@@ -230,7 +230,7 @@ fn slow_circuits(bench: &mut Bench, other: Option<&Path>, start: usize) -> Resul
 }
 
 /// Returns the far end's command for downloads on slow circuits, of which so many begin a second.
-pub fn fetch_slowly(users: usize, bytes: usize, per_second: usize) -> Value {
+pub(crate) fn fetch_slowly(users: usize, bytes: usize, per_second: usize) -> Value {
     json!({ "fetch_slowly": {
         "first": 0, "users": users, "bytes": bytes, "per_second": per_second,
         "path": { "round_trip_ms": SLOW_ROUND_TRIP_MS, "bytes_per_second": SLOW_BYTES_PER_SECOND },

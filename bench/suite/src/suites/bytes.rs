@@ -11,18 +11,18 @@ use crate::subject::{Kind, Subject};
 use crate::windows::Windows;
 
 /// The suite's name.
-pub const NAME: &str = "bytes";
+pub(crate) const NAME: &str = "bytes";
 /// The case of downloads.
-pub const DOWN: &str = "down, 4 streams";
+pub(crate) const DOWN: &str = "down, 4 streams";
 /// The case of uploads.
-pub const UP: &str = "up, 4 streams";
+pub(crate) const UP: &str = "up, 4 streams";
 /// Steps that it takes.
-pub const STEPS: usize = 2;
+pub(crate) const STEPS: usize = 2;
 
 const STREAMS: usize = 4;
 
 /// Returns so many windows for a load in the lab, whose units of work take some seconds.
-pub fn windows(level: Level, rounds: usize) -> Windows {
+pub(crate) fn windows(level: Level, rounds: usize) -> Windows {
     Windows { rounds: 0..rounds, seconds: level.pick(0.01, 6.0, 10.0) }
 }
 
@@ -30,14 +30,14 @@ pub fn windows(level: Level, rounds: usize) -> Windows {
 ///
 /// # Errors
 /// When a subject does not start, or results cannot be written.
-pub fn run(bench: &mut Bench, kinds: &[Kind], rounds: usize) -> Result<()> {
+pub(crate) fn run(bench: &mut Bench, kinds: &[Kind], rounds: usize) -> Result<()> {
     let subjects = bench.start(kinds, Some(LargeOptions::PUBLIC))?;
     measure(bench, (NAME, DOWN), &subjects, true, rounds)?;
     measure(bench, (NAME, UP), &subjects, false, rounds)
 }
 
 /// Returns each bound's name and value.
-pub fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 2] {
+pub(crate) fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 2] {
     [("bytes.default", DOWN), ("bytes.up", UP)]
         .map(|(name, case)| (name, Kind::DEFAULT.times_c_tor(samples, (NAME, case), BYTE)))
 }
@@ -46,7 +46,7 @@ pub fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 2] {
 ///
 /// # Errors
 /// When results cannot be written.
-pub fn measure(
+pub(crate) fn measure(
     bench: &mut Bench,
     case: (&'static str, &str),
     subjects: &[Subject],

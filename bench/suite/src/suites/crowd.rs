@@ -5,7 +5,7 @@
 //! own if those have a limit. So trials run side by side, and share only the other relays and the
 //! CPUs. A lost visitor is a result here, and makes no trial void.
 
-pub mod figures;
+pub(crate) mod figures;
 mod plan;
 mod service;
 mod tally;
@@ -25,13 +25,13 @@ use crate::bench::Level;
 use crate::sample::{Sample, Values};
 
 /// The suite's name.
-pub const NAME: &str = "crowd";
+pub(crate) const NAME: &str = "crowd";
 
 /// The options of this suite.
 #[derive(clap::Args)]
 #[group(id = "crowd")]
 #[command(next_help_heading = "Options of crowd")]
-pub struct Options {
+pub(crate) struct Options {
     /// The cases [default: all]
     #[arg(long, value_name = "CASE", value_delimiter = ',')]
     crowds: Vec<CrowdCase>,
@@ -52,7 +52,7 @@ pub struct Options {
 
 /// The arguments that this suite shares with others.
 #[derive(Clone, Copy)]
-pub struct Inputs<'a> {
+pub(crate) struct Inputs<'a> {
     /// How thorough the run is.
     pub level: Level,
     /// The rustbalance binary.
@@ -67,7 +67,7 @@ pub struct Inputs<'a> {
 ///
 /// # Errors
 /// When the network does not start, or `record` fails. A trial that fails gives void samples.
-pub fn run(
+pub(crate) fn run(
     options: &Options,
     inputs: Inputs<'_>,
     rounds: usize,

@@ -3,7 +3,7 @@
 //! A round is one *draw* of the guards' and vanguards' regions. All subjects start anew for it, and
 //! have the same guards, the same second layer of vanguards, and the same clients.
 
-pub mod figures;
+pub(crate) mod figures;
 mod stage;
 mod visits;
 
@@ -12,16 +12,16 @@ use std::time::Instant;
 
 use anyhow::Result;
 
-pub use self::stage::{C_TOR_BUILDS_MIN, side_by_side};
+pub(crate) use self::stage::{C_TOR_BUILDS_MIN, side_by_side};
 use self::stage::{Program, Service, Stage};
 use crate::bench::{AGAIN, C_TOR, C_TOR_AGAIN, Level};
 use crate::sample::{STUCK, Sample, Values};
 use crate::subject::{Kind, OTHER};
 
 /// The suite's name.
-pub const NAME: &str = "far";
+pub(crate) const NAME: &str = "far";
 /// New clients that each find the service at rest.
-pub const AT_REST: &str = "visits at rest";
+pub(crate) const AT_REST: &str = "visits at rest";
 /// New clients at a fixed rate that uses up the circuits which C tor keeps ready.
 const BUSY: &str = "visits to a busy service";
 /// One long download on an open circuit.
@@ -31,7 +31,7 @@ const TOGETHER: &str = "24 new clients at once";
 /// Pages on open circuits, while downloads fill the service's uplink.
 const FULL_LINK: &str = "a page on a full link";
 /// The median time of a new client's first page.
-pub const FIRST_PAGE: &str = "first_page_ms_p50";
+pub(crate) const FIRST_PAGE: &str = "first_page_ms_p50";
 
 /// The name of RustBalance in [`FULL_LINK`].
 const SIXTEEN: &str = "RustBalance, 16 instances, vanguards full";
@@ -43,7 +43,7 @@ type Measure = fn(&Stage, &[Service]) -> Vec<Values>;
 ///
 /// # Errors
 /// When the network or a subject does not start, or `record` fails.
-pub fn run(
+pub(crate) fn run(
     level: Level,
     draws: Option<usize>,
     (binary, other): (&Path, Option<&Path>),

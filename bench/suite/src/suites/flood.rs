@@ -15,7 +15,7 @@ use crate::subject::Subject;
 use crate::suites::builds;
 
 /// The suite's name.
-pub const NAME: &str = "flood";
+pub(crate) const NAME: &str = "flood";
 
 const SUBJECT: &str = "RustBalance";
 const SETUP: Setup = Setup { has_pow: true, ..builds::DEFAULT };
@@ -41,7 +41,7 @@ struct Flooded<'a> {
 }
 
 /// Steps that it takes.
-pub fn steps(rounds: usize) -> usize {
+pub(crate) fn steps(rounds: usize) -> usize {
     4 * rounds
 }
 
@@ -49,7 +49,7 @@ pub fn steps(rounds: usize) -> usize {
 ///
 /// # Errors
 /// When the subject does not start, or results cannot be written.
-pub fn run(bench: &mut Bench, rounds: usize) -> Result<()> {
+pub(crate) fn run(bench: &mut Bench, rounds: usize) -> Result<()> {
     let level = bench.level;
     let (far, subject) = FarEnd::start(&bench.site, SUBJECT, &bench.site.rustbalance, SETUP)?;
     far.join(&subject, 1, SETUP.relays)?;
@@ -73,7 +73,7 @@ pub fn run(bench: &mut Bench, rounds: usize) -> Result<()> {
 }
 
 /// Returns each bound's name and value.
-pub fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 4] {
+pub(crate) fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 4] {
     let most = |case, figure| Some(summary(samples, NAME, case, &[SUBJECT], figure)?.most);
     [
         ("flood.unpaid", median(samples, UNPAID, AGREEMENTS)),

@@ -12,14 +12,14 @@ use crate::site::{Site, all_at_once};
 use crate::subject::{Kind, Subject};
 
 /// The suite's name.
-pub const NAME: &str = "memory";
+pub(crate) const NAME: &str = "memory";
 /// All resident memory after the work.
-pub const RESIDENT: &str = "memory_mb_after_work";
+pub(crate) const RESIDENT: &str = "memory_mb_after_work";
 /// The part of it that no file holds.
-pub const ANONYMOUS: &str = "anonymous_mb_after_work";
+pub(crate) const ANONYMOUS: &str = "anonymous_mb_after_work";
 
 /// Steps that it takes: one for the large directory, and one for the small.
-pub fn steps(level: Level) -> usize {
+pub(crate) fn steps(level: Level) -> usize {
     level.pick(1, 2, 2)
 }
 
@@ -27,7 +27,7 @@ pub fn steps(level: Level) -> usize {
 ///
 /// # Errors
 /// When a subject does not start or results cannot be written.
-pub fn run(bench: &mut Bench, kinds: &[Kind]) -> Result<()> {
+pub(crate) fn run(bench: &mut Bench, kinds: &[Kind]) -> Result<()> {
     let level = bench.level;
     for (case, directory) in CASES.into_iter().take(steps(level)) {
         let mut kinds = if case == LARGE { kinds } else { &Kind::DEFAULTS }.to_vec();
@@ -41,7 +41,7 @@ pub fn run(bench: &mut Bench, kinds: &[Kind]) -> Result<()> {
 }
 
 /// Returns each bound's name and value.
-pub fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 2] {
+pub(crate) fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 2] {
     [("memory.two-to-one", RESIDENT), ("memory.anonymous", ANONYMOUS)]
         .map(|(name, figure)| (name, Kind::DEFAULT.times_c_tor(samples, (NAME, LARGE), figure)))
 }

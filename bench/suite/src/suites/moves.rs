@@ -16,15 +16,15 @@ use crate::site::Site;
 use crate::subject::{Kind, Subject};
 
 /// The suite's name.
-pub const NAME: &str = "moves";
+pub(crate) const NAME: &str = "moves";
 /// From `hydra swap` until every HSDir has taken the new descriptor.
-pub const SWAP: &str = "a swap at an order";
+pub(crate) const SWAP: &str = "a swap at an order";
 /// How long it takes.
-pub const SECONDS: &str = "seconds";
+pub(crate) const SECONDS: &str = "seconds";
 
 /// Nodes of a cluster that are killed: seconds until an HSDir has taken another node's descriptor.
 #[derive(Clone, Copy, Debug)]
-pub struct Death {
+pub(crate) struct Death {
     /// What the case is called.
     pub case: &'static str,
     /// Nodes of the cluster.
@@ -34,13 +34,14 @@ pub struct Death {
 }
 
 /// The publisher, of three nodes.
-pub const PUBLISHER: Death =
+pub(crate) const PUBLISHER: Death =
     Death { case: "the publisher is killed", nodes: 3, with_leader: false };
 /// The publisher and the leader, of five.
-pub const BOTH: Death =
+pub(crate) const BOTH: Death =
     Death { case: "the publisher and the leader are killed at once", nodes: 5, with_leader: true };
 /// The publisher, of two: the other one has no majority.
-pub const OF_TWO: Death = Death { case: "one of two nodes is left", nodes: 2, with_leader: false };
+pub(crate) const OF_TWO: Death =
+    Death { case: "one of two nodes is left", nodes: 2, with_leader: false };
 
 /// Those that are measured at a level.
 fn deaths(level: Level) -> &'static [Death] {
@@ -48,7 +49,7 @@ fn deaths(level: Level) -> &'static [Death] {
 }
 
 /// Steps that it takes.
-pub fn steps(level: Level, rounds: usize) -> usize {
+pub(crate) fn steps(level: Level, rounds: usize) -> usize {
     (1 + deaths(level).len()) * rounds
 }
 
@@ -56,7 +57,7 @@ pub fn steps(level: Level, rounds: usize) -> usize {
 ///
 /// # Errors
 /// When a subject does not start, or results cannot be written.
-pub fn run(bench: &mut Bench, rounds: usize) -> Result<()> {
+pub(crate) fn run(bench: &mut Bench, rounds: usize) -> Result<()> {
     let subjects = bench.start(&[Kind::Standby], None)?;
     bench.interleave(NAME, SWAP, rounds, &subjects, swap)?;
     drop(subjects);
@@ -73,7 +74,7 @@ pub fn run(bench: &mut Bench, rounds: usize) -> Result<()> {
 }
 
 /// Returns each bound's name and value: the seconds of the worst round.
-pub fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 4] {
+pub(crate) fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 4] {
     let worst =
         |case, kind: Kind| Some(summary(samples, NAME, case, &[&kind.name()], SECONDS)?.most);
     let after = |death: Death| worst(death.case, Kind::Nodes(death.nodes));

@@ -11,18 +11,18 @@ use crate::plane::subject::{Kind, Subject};
 use crate::sample::{Sample, Values, summary};
 
 /// The suite's name.
-pub const NAME: &str = "plane";
+pub(crate) const NAME: &str = "plane";
 /// Much over few streams.
-pub const BULK: &str = "4 streams";
+pub(crate) const BULK: &str = "4 streams";
 /// One byte over each of many connections.
-pub const CONNECTIONS: &str = "new connections";
+pub(crate) const CONNECTIONS: &str = "new connections";
 /// One of two backends is killed in the midst of new connections and open streams.
-pub const KILLED: &str = "a backend killed among 500 new connections a second";
+pub(crate) const KILLED: &str = "a backend killed among 500 new connections a second";
 /// Ours.
-pub const OURS: &str = "RustBalance, uring";
+pub(crate) const OURS: &str = "RustBalance, uring";
 /// Both ways to run HAProxy, the first of them by its two names. Bounds compare with the better
 /// one.
-pub const HAPROXIES: [&[&str]; 2] =
+pub(crate) const HAPROXIES: [&[&str]; 2] =
     [&["HAProxy, splice", "HAProxy, splice (A/A)"], &["HAProxy, copies"]];
 
 /// The programs that are compared.
@@ -52,7 +52,7 @@ fn rounds(level: Level) -> usize {
 }
 
 /// Steps that it takes.
-pub fn steps(level: Level) -> usize {
+pub(crate) fn steps(level: Level) -> usize {
     CASES.len() * rounds(level)
 }
 
@@ -60,7 +60,7 @@ pub fn steps(level: Level) -> usize {
 ///
 /// # Errors
 /// When a subject does not start or results cannot be written.
-pub fn run(bench: &mut Bench) -> Result<()> {
+pub(crate) fn run(bench: &mut Bench) -> Result<()> {
     load::raise_file_limit();
     let backend = Backend::start()?;
     let start = |kind| Subject::start(kind, &bench.site, &[&backend]);
@@ -98,7 +98,7 @@ pub fn run(bench: &mut Bench) -> Result<()> {
 }
 
 /// Returns each bound's name and value.
-pub fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 3] {
+pub(crate) fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 3] {
     let median = |case, subjects: &[&str], figure| {
         Some(summary(samples, NAME, case, subjects, figure)?.median)
     };

@@ -13,16 +13,16 @@ use crate::site::{Site, all_at_once};
 use crate::subject::{Kind, Subject};
 
 /// The suite's name.
-pub const NAME: &str = "rendezvous";
+pub(crate) const NAME: &str = "rendezvous";
 /// The case that is like the public network.
-pub const LARGE: &str = "10,261 relays";
+pub(crate) const LARGE: &str = "10,261 relays";
 /// The case with the lab's own directory.
-pub const SMALL: &str = "16 relays";
+pub(crate) const SMALL: &str = "16 relays";
 /// The control for the processor's caches: the subjects of [`LARGE`] take turns, under more load.
-pub const IN_TURNS: &str = "10,261 relays, one subject at a time";
+pub(crate) const IN_TURNS: &str = "10,261 relays, one subject at a time";
 
 /// Each case and its directory.
-pub const CASES: [(&str, Option<LargeOptions>); 4] = [
+pub(crate) const CASES: [(&str, Option<LargeOptions>); 4] = [
     (LARGE, Some(LargeOptions::PUBLIC)),
     (SMALL, None),
     (
@@ -39,12 +39,12 @@ pub const CASES: [(&str, Option<LargeOptions>); 4] = [
 const AT_ONCE: usize = 4;
 
 /// Steps that it takes.
-pub fn steps(level: Level) -> usize {
+pub(crate) fn steps(level: Level) -> usize {
     level.pick(1, 2, CASES.len()) + rounds_in_turns(level)
 }
 
 /// Returns each bound's name and value.
-pub fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 2] {
+pub(crate) fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 2] {
     [("rendezvous.default", LARGE), ("rendezvous.small", SMALL)]
         .map(|(name, case)| (name, Kind::DEFAULT.times_c_tor(samples, (NAME, case), CLIENT)))
 }
@@ -53,7 +53,7 @@ pub fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 2] {
 ///
 /// # Errors
 /// When a subject does not start, or results cannot be written.
-pub fn run(bench: &mut Bench, kinds: &[Kind], rounds: usize) -> Result<()> {
+pub(crate) fn run(bench: &mut Bench, kinds: &[Kind], rounds: usize) -> Result<()> {
     let level = bench.level;
     let clients = level.pick(4, 12, 24);
     for (case, directory) in CASES.into_iter().take(level.pick(1, 2, CASES.len())) {

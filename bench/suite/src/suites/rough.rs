@@ -5,9 +5,9 @@
 //! Nothing voids a run once its clients have begun: a lost client and an action of the weather that
 //! fails are figures. Each sample is written when its last client has ended.
 
-pub mod figures;
+pub(crate) mod figures;
 mod schedule;
-pub mod subject;
+pub(crate) mod subject;
 mod watch;
 mod weather;
 
@@ -28,7 +28,7 @@ use crate::bench::Level;
 use crate::sample::Sample;
 
 /// The suite's name.
-pub const NAME: &str = "rough";
+pub(crate) const NAME: &str = "rough";
 
 /// New clients a second for each subject: the least that empties the buckets of two guards.
 const RATE: u32 = 8;
@@ -41,7 +41,7 @@ const SMOKE_SECOND: Duration = Duration::from_millis(10);
 ///
 /// # Errors
 /// When the network or a subject does not start, or `record` fails.
-pub fn run(
+pub(crate) fn run(
     level: Level,
     options: &Options,
     binary: &Path,

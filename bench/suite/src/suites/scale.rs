@@ -7,7 +7,7 @@
 //! The figure is the *cores in use*: the CPU time of all data threads over that of the busiest. It
 //! comes from one span of time, so a moment in which the machine is slow does not change it.
 
-pub mod figures;
+pub(crate) mod figures;
 mod loads;
 
 use anyhow::Result;
@@ -19,7 +19,7 @@ use crate::bench::{Bench, Level};
 use crate::far_end::{FarEnd, Mode, Setup};
 
 /// The suite's name.
-pub const NAME: &str = "scale";
+pub(crate) const NAME: &str = "scale";
 /// The CPU time of all data threads over that of the busiest.
 const CORES_IN_USE: &str = "cores_in_use";
 
@@ -27,7 +27,7 @@ const CORES_IN_USE: &str = "cores_in_use";
 #[derive(clap::Args)]
 #[group(id = "scale")]
 #[command(next_help_heading = "Options of scale")]
-pub struct Options {
+pub(crate) struct Options {
     /// Each data thread's part of one CPU, from 0.1 to 6; 0 gives each a CPU of its own
     #[arg(long, value_name = "PERCENT", default_value_t = 4.0, value_parser = parse_quota)]
     quota: f64,
@@ -115,7 +115,7 @@ fn case_name(layout: Layout, load: Load) -> String {
 }
 
 /// Returns what tables call so many instances.
-pub fn subject_name(instances: usize) -> String {
+pub(crate) fn subject_name(instances: usize) -> String {
     format!("{instances} instance{}", if instances == 1 { "" } else { "s" })
 }
 
@@ -144,7 +144,7 @@ fn starts(level: Level, options: &Options) -> Vec<(Layout, usize, String)> {
 }
 
 /// Steps that it takes.
-pub fn steps(level: Level, options: &Options, rounds: Option<usize>) -> usize {
+pub(crate) fn steps(level: Level, options: &Options, rounds: Option<usize>) -> usize {
     starts(level, options).len() * rounds.unwrap_or(level.pick(1, 1, 3))
 }
 
@@ -152,7 +152,7 @@ pub fn steps(level: Level, options: &Options, rounds: Option<usize>) -> usize {
 ///
 /// # Errors
 /// When a subject does not start, or results cannot be written.
-pub fn run(bench: &mut Bench, options: &Options, rounds: Option<usize>) -> Result<()> {
+pub(crate) fn run(bench: &mut Bench, options: &Options, rounds: Option<usize>) -> Result<()> {
     let level = bench.level;
     // A smoke run works without root too.
     let is_wanted = options.quota > 0.0 && (level != Level::Smoke || quota::is_available());

@@ -6,16 +6,16 @@
 //! client process that is stuck.
 
 mod c_tor;
-pub mod case;
+pub(crate) mod case;
 mod clients;
 mod deployment;
-pub mod figures;
+pub(crate) mod figures;
 mod nodes;
 mod plan;
-pub mod production;
+pub(crate) mod production;
 mod schedule;
-pub mod streams;
-pub mod tally;
+pub(crate) mod streams;
+pub(crate) mod tally;
 mod trial;
 
 use std::path::PathBuf;
@@ -29,12 +29,12 @@ use self::schedule::Event;
 use crate::bench::{Bench, Level};
 
 /// The suite's name.
-pub const NAME: &str = "steady";
+pub(crate) const NAME: &str = "steady";
 
 /// The arguments of this suite and of `rough`.
 #[derive(clap::Args)]
 #[command(next_help_heading = "Options of `steady`; from --seed on, also of `rough`")]
-pub struct Options {
+pub(crate) struct Options {
     /// Cases with one event: upgrade, restart, crash. Cases with a schedule: one-node, three-nodes,
     /// single-onion, each optionally with +pow and +auth. The manual's configuration under
     /// browsers: production [default: all, plain and with both]
@@ -78,7 +78,7 @@ impl Options {
 }
 
 /// Steps that it takes.
-pub fn steps(level: Level, options: &Options) -> usize {
+pub(crate) fn steps(level: Level, options: &Options) -> usize {
     options.trials(level).len()
 }
 
@@ -87,7 +87,7 @@ pub fn steps(level: Level, options: &Options) -> usize {
 ///
 /// # Errors
 /// When no lab starts, or results cannot be written.
-pub fn run(bench: &mut Bench, options: &Options, rounds: Option<usize>) -> Result<()> {
+pub(crate) fn run(bench: &mut Bench, options: &Options, rounds: Option<usize>) -> Result<()> {
     if !nix::unistd::geteuid().is_root() {
         bench.say("steady is left out: a network namespace needs root");
         return Ok(());

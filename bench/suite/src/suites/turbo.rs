@@ -6,7 +6,7 @@
 //! daemon. A round is one *draw* of the relays. The subjects share these, so they take turns.
 
 mod draw;
-pub mod figures;
+pub(crate) mod figures;
 mod search;
 mod subjects;
 
@@ -25,7 +25,7 @@ use crate::site::Site;
 use crate::turns;
 
 /// The suite's name.
-pub const NAME: &str = "turbo";
+pub(crate) const NAME: &str = "turbo";
 /// Bandwidths and CPU time are this many times smaller than in life.
 const SCALE: u32 = 50;
 
@@ -33,7 +33,7 @@ const SCALE: u32 = 50;
 #[derive(clap::Args)]
 #[group(id = "turbo")]
 #[command(next_help_heading = "Options of turbo")]
-pub struct Options {
+pub(crate) struct Options {
     /// The rows of the table, by their numbers of cores
     #[arg(long, value_name = "N", value_delimiter = ',', default_value = "1,4,16")]
     #[arg(value_parser = parse_row)]
@@ -82,7 +82,7 @@ fn parse_row(text: &str) -> Result<Row, &'static str> {
 ///
 /// # Errors
 /// When the network does not start, or `record` fails. A subject that fails gives a void sample.
-pub fn run(
+pub(crate) fn run(
     level: Level,
     options: &Options,
     (draws, seed): (Option<usize>, u64),

@@ -15,25 +15,25 @@ use crate::site::PAGE_BYTES;
 use crate::subject::Subject;
 
 /// The suite's name.
-pub const NAME: &str = "users";
+pub(crate) const NAME: &str = "users";
 /// The case of the default configuration.
-pub const DEFAULT: &str = "full vanguards, CGO, 32,000 users";
+pub(crate) const DEFAULT: &str = "full vanguards, CGO, 32,000 users";
 /// The case in which links take most of the memory.
-pub const SINGLE_ONION: &str = "single onion mode, 32,000 users";
+pub(crate) const SINGLE_ONION: &str = "single onion mode, 32,000 users";
 /// The relays among which users choose their rendezvous points by weight. 32,000 users then choose
 /// at least as many different ones as on the public network, where those are about 5,850.
 const RELAYS: usize = 7000;
 /// The figure of both.
-pub const MEMORY: &str = "memory_mb";
+pub(crate) const MEMORY: &str = "memory_mb";
 
 /// Steps that it takes: one for each case.
-pub const STEPS: usize = 2;
+pub(crate) const STEPS: usize = 2;
 
 /// Measure.
 ///
 /// # Errors
 /// When a subject does not start, or results cannot be written.
-pub fn run(bench: &mut Bench, other: Option<&Path>) -> Result<()> {
+pub(crate) fn run(bench: &mut Bench, other: Option<&Path>) -> Result<()> {
     let users = bench.level.pick(4, 32_000, 32_000);
     let relays = bench.level.pick(builds::DEFAULT.relays, RELAYS, RELAYS);
     let default = Setup { relays, ..builds::DEFAULT };
@@ -56,7 +56,7 @@ pub fn run(bench: &mut Bench, other: Option<&Path>) -> Result<()> {
 }
 
 /// Returns each bound's name and value.
-pub fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 2] {
+pub(crate) fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 2] {
     let mb = |case| Some(summary(samples, NAME, case, &builds::SUBJECTS[..1], MEMORY)?.median);
     [("users.default", mb(DEFAULT)), ("users.single-onion", mb(SINGLE_ONION))]
 }

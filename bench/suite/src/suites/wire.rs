@@ -15,24 +15,25 @@ use crate::sample::{Sample, summary};
 use crate::subject::Kind;
 
 /// The suite's name.
-pub const NAME: &str = "wire";
+pub(crate) const NAME: &str = "wire";
 /// The case with C tor's relays and clients.
-pub const LAB: &str = "single onion mode in the lab, down, 4 streams";
+pub(crate) const LAB: &str = "single onion mode in the lab, down, 4 streams";
 /// The case in which a link has as many circuits as the floor.
-pub const RATE: &str = "far end, 64 downloads at 16 rendezvous points";
+pub(crate) const RATE: &str = "far end, 64 downloads at 16 rendezvous points";
 
 /// The subject of [`RATE`] in single onion mode, twice.
-pub const SINGLE_ONIONS: [&str; 2] = ["single onion, 1 instance", "single onion, 1 instance (A/A)"];
+pub(crate) const SINGLE_ONIONS: [&str; 2] =
+    ["single onion, 1 instance", "single onion, 1 instance (A/A)"];
 /// Its subject with the default configuration.
 const FULL: &str = "vanguards full, 1 instance";
 
 /// CPU of the subject's process for a byte of payload.
-pub const BYTE: &str = "cpu_ns_per_byte";
+pub(crate) const BYTE: &str = "cpu_ns_per_byte";
 /// The same for a new client and its page.
-pub const CLIENT: &str = "cpu_ms_per_client";
+pub(crate) const CLIENT: &str = "cpu_ms_per_client";
 
 /// Steps that it takes.
-pub fn steps(rounds: usize) -> usize {
+pub(crate) fn steps(rounds: usize) -> usize {
     rounds + 1
 }
 
@@ -40,14 +41,14 @@ pub fn steps(rounds: usize) -> usize {
 ///
 /// # Errors
 /// When a subject does not start, or results cannot be written.
-pub fn run(bench: &mut Bench, rounds: usize) -> Result<()> {
+pub(crate) fn run(bench: &mut Bench, rounds: usize) -> Result<()> {
     bench.site.program("far-end")?;
     in_the_lab(bench, rounds)?;
     rate(bench, rounds)
 }
 
 /// Returns each bound's name and value.
-pub fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 2] {
+pub(crate) fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 2] {
     let floor = summary(samples, NAME, RATE, &SINGLE_ONIONS, "times_floor");
     [
         ("wire.lab", Kind::SingleOnion.times_c_tor(samples, (NAME, LAB), BYTE)),
@@ -56,7 +57,7 @@ pub fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 2] {
 }
 
 /// What the cost of a byte means for a core and for 10 Gbit/s; empty without a run.
-pub fn report(samples: &[Sample]) -> String {
+pub(crate) fn report(samples: &[Sample]) -> String {
     let mut rows = String::new();
     for (mode, subjects) in [("vanguards full", &[FULL][..]), ("single onion", &SINGLE_ONIONS)] {
         let median = |figure| Some(summary(samples, NAME, RATE, subjects, figure)?.median);

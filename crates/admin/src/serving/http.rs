@@ -29,7 +29,7 @@ mod live;
 pub(crate) mod local;
 mod logins;
 mod middleware;
-pub mod pages;
+pub(crate) mod pages;
 mod refusal;
 mod routes;
 mod site;

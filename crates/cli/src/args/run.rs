@@ -36,7 +36,7 @@ pub(crate) const RUN_LONG: &str = "Run the onion service until SIGTERM or SIGINT
         directory: /var/lib/rustbalance if this user may write there, else rustbalance in the\n\
         user's XDG state directory (~/.local/state)."
 )]
-pub struct RunArgs {
+pub(crate) struct RunArgs {
     /// The configuration file
     #[arg(long, value_name = "FILE", conflicts_with_all = ["backend", "hello"])]
     pub config: Option<PathBuf>,
@@ -58,7 +58,7 @@ pub struct RunArgs {
 
     /// Serve a built-in page that names the instance that carried it
     #[arg(long)]
-    pub hello: bool,
+    pub(crate) hello: bool,
 
     /// Tor instances in this process [default: one for each core, less some for backends]
     #[arg(long, value_name = "N", value_parser = instance_count_parser())]
@@ -74,16 +74,16 @@ pub struct RunArgs {
 
     /// Read the passphrase of sealed keys from this file descriptor
     #[arg(long, value_name = "N")]
-    pub passphrase_fd: Option<std::os::fd::RawFd>,
+    pub(crate) passphrase_fd: Option<std::os::fd::RawFd>,
 
     /// Replace the running process without a gap: publish first, then stop the old process
     #[arg(long)]
-    pub take_over: bool,
+    pub(crate) take_over: bool,
 }
 
 impl RunArgs {
     /// Returns the settings that these arguments override in a configuration.
-    pub fn overrides(&self) -> Overrides {
+    pub(crate) fn overrides(&self) -> Overrides {
         Overrides { state_dir: self.state_dir.clone(), instances: self.instances }
     }
 }

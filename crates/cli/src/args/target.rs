@@ -7,7 +7,7 @@ use clap::Args;
 
 /// Which running service is meant.
 #[derive(Clone, Debug, Args)]
-pub struct Target {
+pub(crate) struct Target {
     /// The configuration file of the running service
     #[arg(long, value_name = "FILE", conflicts_with = "socket")]
     pub config: Option<PathBuf>,

@@ -45,7 +45,10 @@ impl Cluster {
 
     /// Carry out a vault command: lock or wipe the services' keys in the cluster, or approve a
     /// node's request for keys.
-    pub fn command_vault(&self, command: ClusterVaultCommand) -> PendingAnswer<ClusterVaultAnswer> {
+    pub(crate) fn command_vault(
+        &self,
+        command: ClusterVaultCommand,
+    ) -> PendingAnswer<ClusterVaultAnswer> {
         self.on_cluster_thread(|local_node| async move {
             let command = match command {
                 // With `all`, the lock also erases the keys of the current time periods.
@@ -67,7 +70,11 @@ impl Cluster {
     ///
     /// # Errors
     /// If a node could not store the removal.
-    pub fn confirm_removal(&self, onion: String, name: String) -> PendingAnswer<Option<String>> {
+    pub(crate) fn confirm_removal(
+        &self,
+        onion: String,
+        name: String,
+    ) -> PendingAnswer<Option<String>> {
         if self.0.is_none() {
             return futures::future::ready(Ok(None)).boxed();
         }

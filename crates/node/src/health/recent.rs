@@ -51,14 +51,14 @@ type CounterSample = BTreeMap<SampledCounter, Vec<u64>>;
 
 /// The samples of the last five minutes. The control core writes them; any thread reads them.
 #[derive(Debug, Default)]
-pub struct RecentCounts {
+pub(crate) struct RecentCounts {
     /// At most [`RECENT_SAMPLES_MAX`], oldest first.
     samples: Mutex<VecDeque<(Instant, CounterSample)>>,
 }
 
 impl RecentCounts {
     /// Stores a sample of `status()` at each interval, for as long as the future is polled.
-    pub async fn watch(self: Arc<Self>, status: impl Fn() -> FullStatus) {
+    pub(crate) async fn watch(self: Arc<Self>, status: impl Fn() -> FullStatus) {
         loop {
             self.note(&status(), clock::now());
             tokio::time::sleep(Duration::from_secs(RECENT_SAMPLE_SECONDS)).await;
@@ -67,7 +67,7 @@ impl RecentCounts {
 
     /// Sets `recent` in `status`, the recent times of its backends, the rates of its links, and how
     /// much of its capacity is used.
-    pub fn add_figures(&self, status: &mut FullStatus, now: Instant) {
+    pub(crate) fn add_figures(&self, status: &mut FullStatus, now: Instant) {
         let current = sample(status);
         let samples = self.samples.lock();
         let increase = increase_since(&current, samples.front().map(|(_, oldest)| oldest));

@@ -19,7 +19,7 @@ use crate::limits::CREDENTIALS_FILE_BYTES_MAX;
 const PREFIX: &str = "credentials-";
 
 /// The path of a service's stored credentials.
-pub fn path(state_dir: &Path, service: &str) -> PathBuf {
+pub(crate) fn path(state_dir: &Path, service: &str) -> PathBuf {
     state_dir.join(format!("{PREFIX}{service}"))
 }
 
@@ -40,7 +40,7 @@ pub(crate) fn load(
 }
 
 /// Check that the credentials file at `path` can be read. A missing file is not an error.
-pub fn check(path: &Path) -> io::Result<()> {
+pub(crate) fn check(path: &Path) -> io::Result<()> {
     match read(path) {
         Ok(_) | Err(KeyError::Missing { .. }) => Ok(()),
         // The file has a later format version than this release knows.

@@ -14,9 +14,9 @@ mod cluster;
 mod disk;
 mod lock;
 mod other_holder;
-pub mod provided;
+pub(crate) mod provided;
 mod removal;
-pub mod renewal;
+pub(crate) mod renewal;
 mod room;
 mod seal;
 
@@ -38,9 +38,9 @@ use rustbalance_vault::{KeyError, KeysKind, Locked, OnionAddress, ServiceKeys};
 use tokio::sync::watch;
 
 use self::address::save_address;
-pub use self::address::{address_file, read_address};
+pub(crate) use self::address::{address_file, read_address};
 use self::disk::InspectedFiles;
-pub use self::other_holder::{KeyRemoval, OtherKeyHolder};
+pub(crate) use self::other_holder::{KeyRemoval, OtherKeyHolder};
 use self::removal::PendingRemoval;
 use self::room::with_room_check;
 use crate::change_lock::ChangeLock;
@@ -121,10 +121,10 @@ pub struct Vault {
     /// Set only on a node of a cluster.
     pub(crate) observer: OnceLock<Box<dyn VaultObserver>>,
     /// The old process, in the new process of an upgrade.
-    pub old_process: OnceLock<Box<dyn OtherKeyHolder>>,
+    pub(crate) old_process: OnceLock<Box<dyn OtherKeyHolder>>,
     /// Whether a restarted node gets keys from other nodes only with the operator's approval
     /// (`[vault] rejoin = "approve"`).
-    pub requires_approval: AtomicBool,
+    pub(crate) requires_approval: AtomicBool,
     unlocker: Unlocker,
     /// The file of each service's keys.
     sources: Mutex<Vec<(String, KeySource)>>,
@@ -148,7 +148,7 @@ pub struct Vault {
 ///
 /// # Errors
 /// When the thread cannot be started, or the work panics.
-pub async fn on_own_thread<T: Send + 'static>(
+pub(crate) async fn on_own_thread<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> std::io::Result<T> {
     let (sender, receiver) = oneshot::channel();
@@ -177,7 +177,7 @@ pub fn source(config: &FullConfig, service: &ServiceConfig) -> KeySource {
 /// Returns the address of the keys that were `found` for a service. That of sealed keys is known
 /// only from a file: `rustbalance key seal` writes one next to the keys, and `save_address`
 /// writes one to the state directory.
-pub fn address_of(
+pub(crate) fn address_of(
     config: &FullConfig,
     service: &ServiceConfig,
     found: &Found,
@@ -190,14 +190,14 @@ pub fn address_of(
 }
 
 /// Returns the name and the key file of each configured service.
-pub fn sources(config: &FullConfig) -> Vec<(String, KeySource)> {
+pub(crate) fn sources(config: &FullConfig) -> Vec<(String, KeySource)> {
     let entry = |service: &ServiceConfig| (service.settings.name.clone(), source(config, service));
     config.services.iter().map(entry).collect()
 }
 
 /// Decides, for a start or a reload, with which keys a service runs. A service whose sealed file
 /// cannot be opened may still run, with locked keys.
-pub struct SealedKeysContext<'a> {
+pub(crate) struct SealedKeysContext<'a> {
     /// The unlocker that opens sealed files.
     pub unlocker: &'a Unlocker,
     /// The running services.
@@ -210,7 +210,7 @@ impl SealedKeysContext<'_> {
     ///
     /// # Errors
     /// A sentence on why the service cannot run with locked keys.
-    pub fn keys(
+    pub(crate) fn keys(
         &self,
         config: &FullConfig,
         service: &ServiceConfig,
@@ -303,13 +303,13 @@ impl Vault {
 
     /// Returns a mutex guard with the number of times that keys were locked. While the guard lives,
     /// no other thread can put keys in use or lock them.
-    pub fn lock_count(&self) -> MutexGuard<'_, u64> {
+    pub(crate) fn lock_count(&self) -> MutexGuard<'_, u64> {
         self.lock_count.lock()
     }
 
     /// Drop the keys from sealed files, and borrowed credentials, for good. Call it once another
     /// process publishes in place of this one.
-    pub fn drop_keys_for_good(&self) {
+    pub(crate) fn drop_keys_for_good(&self) {
         let _guard = self.lock_count();
         for shared in self.registry.all() {
             let keys = Arc::clone(&shared.keys.borrow());
@@ -342,13 +342,13 @@ impl Vault {
     }
 
     /// The unlocker that opens sealed files.
-    pub fn unlocker(&self) -> &Unlocker {
+    pub(crate) fn unlocker(&self) -> &Unlocker {
         &self.unlocker
     }
 
     /// Use the key files of a reloaded configuration. The caller holds the guard of
     /// [`Self::lock_count`].
-    pub fn reconfigure(&self, config: &FullConfig) {
+    pub(crate) fn reconfigure(&self, config: &FullConfig) {
         *self.sources.lock() = sources(config);
         self.inspected.lock().clear();
         self.stored_periods.send_replace(config.vault.stored_periods);
@@ -419,7 +419,7 @@ impl Vault {
     }
 
     /// Returns the names of the services with a sealed file, if there are some and none is locked.
-    pub fn opened_files(&self) -> Option<Vec<String>> {
+    pub(crate) fn opened_files(&self) -> Option<Vec<String>> {
         let is_open = self.registry.all().iter().all(|shared| !shared.is_locked());
         Some(self.services_with_sealed_file()).filter(|names| is_open && !names.is_empty())
     }

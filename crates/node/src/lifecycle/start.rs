@@ -73,7 +73,7 @@ pub(crate) struct ProgramInputs {
 
 /// Why a start was refused.
 #[derive(Debug, thiserror::Error)]
-pub enum StartError {
+pub(crate) enum StartError {
     /// The state directory cannot be used.
     #[error(transparent)]
     StateDir(#[from] StateDirError),

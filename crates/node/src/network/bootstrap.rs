@@ -11,7 +11,7 @@ use rustbalance_types::sync::Mutex;
 use tokio::sync::watch;
 
 /// The progress of the process's start.
-pub struct Bootstrap {
+pub(crate) struct Bootstrap {
     /// A text for the operator about the current step; `None` once services can be published.
     waiting_for: watch::Sender<Option<String>>,
     /// How far the directory download has come.
@@ -29,7 +29,7 @@ impl Default for Bootstrap {
 
 impl Bootstrap {
     /// Record the progress of the download.
-    pub fn note_progress(&self, progress: BootstrapProgress) {
+    pub(crate) fn note_progress(&self, progress: BootstrapProgress) {
         let BootstrapProgress { fraction, text, trouble, next_try } = progress;
         let percent = (fraction * 100.0) as u8;
         self.download_percent.store(percent, Ordering::Relaxed);
@@ -48,22 +48,22 @@ impl Bootstrap {
     }
 
     /// Record that the directory has arrived.
-    pub fn note_directory(&self) {
+    pub(crate) fn note_directory(&self) {
         *self.trouble.lock() = None;
     }
 
     /// Record what the process is waiting for; `None` once services can be published.
-    pub fn set_waiting_for(&self, step: Option<&str>) {
+    pub(crate) fn set_waiting_for(&self, step: Option<&str>) {
         self.waiting_for.send_replace(step.map(str::to_owned));
     }
 
     /// Returns the current step, in words for the operator; `None` once services can be published.
-    pub fn waiting_for(&self) -> Option<String> {
+    pub(crate) fn waiting_for(&self) -> Option<String> {
         self.waiting_for.borrow().clone()
     }
 
     /// Returns how far the start has come; 100 only once services can be published.
-    pub fn percent(&self) -> u8 {
+    pub(crate) fn percent(&self) -> u8 {
         match *self.waiting_for.borrow() {
             Some(_) => self.download_percent.load(Ordering::Relaxed).min(99),
             None => 100,
@@ -71,12 +71,12 @@ impl Bootstrap {
     }
 
     /// Watch for changes of [`Self::waiting_for`].
-    pub fn subscribe(&self) -> watch::Receiver<Option<String>> {
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Option<String>> {
         self.waiting_for.subscribe()
     }
 
     /// Why the directory download is failing, and the time of the next attempt.
-    pub fn trouble(&self) -> Option<(String, SystemTime)> {
+    pub(crate) fn trouble(&self) -> Option<(String, SystemTime)> {
         self.trouble.lock().clone()
     }
 }

@@ -39,7 +39,7 @@ fn path(state_dir: &Path) -> PathBuf {
 
 /// Registers the previous process's links that may still be half-open. Call before the first dial.
 /// A file that cannot be read is ignored.
-pub fn load(state_dir: &Path) {
+pub(crate) fn load(state_dir: &Path) {
     let Ok(text) = file_version::read(&path(state_dir)) else { return };
     let mut links = recent_links(&text, clock::wall());
     for list in ["/proc/self/net/tcp", "/proc/self/net/tcp6"] {
@@ -51,7 +51,7 @@ pub fn load(state_dir: &Path) {
 }
 
 /// Keeps the file up to date while this process owns the state directory. Never returns.
-pub async fn keep(state_dir: &Path, owns_state_dir: watch::Receiver<bool>) {
+pub(crate) async fn keep(state_dir: &Path, owns_state_dir: watch::Receiver<bool>) {
     let mut stored = Vec::new();
     let mut stored_at = clock::now();
     loop {
@@ -70,7 +70,7 @@ pub async fn keep(state_dir: &Path, owns_state_dir: watch::Receiver<bool>) {
 
 /// Rewrites the file when the process ends. Keeps only the links whose guard does not answer,
 /// because such a guard will not see the connection close.
-pub fn store_at_end(state_dir: &Path) {
+pub(crate) fn store_at_end(state_dir: &Path) {
     store(state_dir, &registry::guard_link_ends(UnansweredLinks::Only));
 }
 

@@ -19,7 +19,7 @@ use crate::network::stacks::Stacks;
 use crate::services::registry::ServiceRegistry;
 
 /// Check for outages and path bias once a second, for as long as the future is polled.
-pub async fn watch(registry: &ServiceRegistry, cores: &Cores, stacks: &Stacks) {
+pub(crate) async fn watch(registry: &ServiceRegistry, cores: &Cores, stacks: &Stacks) {
     let defence = &registry.common().instances.defence;
     let mut outages = Outages::default();
     let mut recovery = Recovery::default();

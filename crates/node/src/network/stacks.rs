@@ -18,7 +18,7 @@ use rustbalance_types::sync::Mutex;
 use tokio::sync::watch;
 
 /// One slot for each Tor stack.
-pub struct Stacks {
+pub(crate) struct Stacks {
     plan: GuardPlan,
     /// The stacks by number; `None` while a stack is not up.
     slots: Vec<watch::Sender<Option<Arc<TorStack>>>>,
@@ -29,12 +29,12 @@ pub struct Stacks {
     /// The engine that carries clients' circuits.
     pub circuits: CircuitEngine,
     /// Whether small guards and vanguards get fewer clients.
-    pub is_weighted: bool,
+    pub(crate) is_weighted: bool,
 }
 
 impl Stacks {
     /// Create empty slots for the stacks of `plan`.
-    pub fn new(plan: GuardPlan, arti: &ArtiSettings) -> Stacks {
+    pub(crate) fn new(plan: GuardPlan, arti: &ArtiSettings) -> Stacks {
         let is_native = arti.has_native_circuits();
         let circuits = if is_native { CircuitEngine::Native } else { CircuitEngine::Arti };
         let slots = (0..plan.stacks()).map(|_| watch::channel(None).0).collect();
@@ -49,37 +49,37 @@ impl Stacks {
     }
 
     /// The plan that assigns guards to stacks.
-    pub fn plan(&self) -> GuardPlan {
+    pub(crate) fn plan(&self) -> GuardPlan {
         self.plan
     }
 
     /// The number of stacks.
-    pub fn count(&self) -> u16 {
+    pub(crate) fn count(&self) -> u16 {
         u16::try_from(self.slots.len()).unwrap_or(u16::MAX)
     }
 
     /// The number of the stack that a data core uses.
-    pub fn number_for_core(&self, core: u16) -> u16 {
+    pub(crate) fn number_for_core(&self, core: u16) -> u16 {
         core % self.count().max(1)
     }
 
     /// Returns stack `number`, if it is up.
-    pub fn get(&self, number: u16) -> Option<Arc<TorStack>> {
+    pub(crate) fn get(&self, number: u16) -> Option<Arc<TorStack>> {
         self.slots.get(usize::from(number))?.borrow().clone()
     }
 
     /// Returns the times of the consensus, which all stacks share; `None` without one.
-    pub fn consensus_times(&self) -> Option<ConsensusTimes> {
+    pub(crate) fn consensus_times(&self) -> Option<ConsensusTimes> {
         self.get(0)?.consensus_times()
     }
 
     /// Returns the stacks that are up.
-    pub fn running(&self) -> impl Iterator<Item = Arc<TorStack>> {
+    pub(crate) fn running(&self) -> impl Iterator<Item = Arc<TorStack>> {
         (0..self.count()).filter_map(|number| self.get(number))
     }
 
     /// Wait until stack `number` is up, and return it.
-    pub async fn wait_for(&self, number: u16) -> Arc<TorStack> {
+    pub(crate) async fn wait_for(&self, number: u16) -> Arc<TorStack> {
         let Some(slot) = self.slots.get(usize::from(number)) else {
             return std::future::pending().await;
         };
@@ -94,7 +94,7 @@ impl Stacks {
     }
 
     /// Wait until `stack` is no longer stack `number`: it has ended, or was replaced.
-    pub async fn wait_until_replaced(&self, number: u16, stack: &Arc<TorStack>) {
+    pub(crate) async fn wait_until_replaced(&self, number: u16, stack: &Arc<TorStack>) {
         let Some(slot) = self.slots.get(usize::from(number)) else { return };
         let is_another = |current: &Option<Arc<TorStack>>| {
             !current.as_ref().is_some_and(|current| Arc::ptr_eq(current, stack))
@@ -104,7 +104,7 @@ impl Stacks {
     }
 
     /// Register a stack that has started, and apply the process's current share to it.
-    pub fn register(&self, number: u16, stack: &Arc<TorStack>) {
+    pub(crate) fn register(&self, number: u16, stack: &Arc<TorStack>) {
         let Some(slot) = self.slots.get(usize::from(number)) else { return };
         slot.send_replace(Some(Arc::clone(stack)));
         // The share may have changed while the stack started. Hold the lock while applying it.
@@ -113,7 +113,7 @@ impl Stacks {
     }
 
     /// Remove a stack that has ended. Its users drop it when they see the empty slot.
-    pub fn unregister(&self, number: u16) {
+    pub(crate) fn unregister(&self, number: u16) {
         if let Some(slot) = self.slots.get(usize::from(number)) {
             slot.send_replace(None);
         }
@@ -121,12 +121,12 @@ impl Stacks {
 
     /// This process's share of the new circuits that guards allow. It is set while two processes
     /// use the same guards.
-    pub fn share(&self) -> Option<GuardShare> {
+    pub(crate) fn share(&self) -> Option<GuardShare> {
         *self.share.lock()
     }
 
     /// Limit every stack to this share; `None` lifts the limit.
-    pub fn set_share(&self, share: Option<GuardShare>) {
+    pub(crate) fn set_share(&self, share: Option<GuardShare>) {
         // The lock is held until every stack has the limit, so a stack that starts meanwhile gets
         // the new value.
         let mut in_force = self.share.lock();
@@ -136,13 +136,13 @@ impl Stacks {
 
     /// Returns why no guard of stack `number` builds circuits; `None` if one does, or if the stack
     /// is not up.
-    pub fn guard_fault(&self, number: u16) -> Option<&'static str> {
+    pub(crate) fn guard_fault(&self, number: u16) -> Option<&'static str> {
         self.get(number)?.guard_fault()
     }
 
     /// Sets the circuit pool of data core `number`, which owns the stack of that number; `None`
     /// when that core ends.
-    pub fn set_owners_pool(&self, number: u16, pool: Option<CircuitPool>) {
+    pub(crate) fn set_owners_pool(&self, number: u16, pool: Option<CircuitPool>) {
         let mut pools = self.owners_pools.lock();
         match pool {
             Some(pool) => pools.insert(number, pool),
@@ -152,7 +152,7 @@ impl Stacks {
 
     /// While the first stack has no guard, returns a data core whose stack has one, and that
     /// core's circuit pool.
-    pub fn spare_pool(&self) -> Option<(CoreId, CircuitPool)> {
+    pub(crate) fn spare_pool(&self) -> Option<(CoreId, CircuitPool)> {
         self.guard_fault(0)?;
         let pools = self.owners_pools.lock();
         let (number, pool) =

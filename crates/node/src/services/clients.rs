@@ -19,7 +19,7 @@ use crate::services::registry::ServiceRegistry;
 /// Checks the files of a service's client authorization: the directory of authorized clients, the
 /// stored list of clients (`ClientList`), and the private keys for remote instances. Returns an
 /// error message for each file that cannot be used.
-pub fn problems(config: &FullConfig, service: &ServiceConfig) -> Vec<String> {
+pub(crate) fn problems(config: &FullConfig, service: &ServiceConfig) -> Vec<String> {
     let settings = &service.settings;
     let mut problems = Vec::from_iter(directory_problem(service));
     if let Some(directory) = &settings.clients_directory {
@@ -37,13 +37,13 @@ pub fn problems(config: &FullConfig, service: &ServiceConfig) -> Vec<String> {
 
 /// Returns an error message if a service's directory of authorized clients cannot be read. For a
 /// service that is added at run time, this is the only check of [`problems`] that is made.
-pub fn directory_problem(service: &ServiceConfig) -> Option<String> {
+pub(crate) fn directory_problem(service: &ServiceConfig) -> Option<String> {
     let directory = service.settings.clients_directory.as_ref()?;
     read_directory(directory).err().map(|error| error.to_string())
 }
 
 /// Read the authorized clients of all services again. Blocks.
-pub fn read_all(registry: &ServiceRegistry) {
+pub(crate) fn read_all(registry: &ServiceRegistry) {
     for shared in registry.served() {
         if let Err(error) = shared.service.clients.read(&shared.directory) {
             tracing::error!(service = shared.name(), "{error}");
@@ -52,12 +52,12 @@ pub fn read_all(registry: &ServiceRegistry) {
 }
 
 /// Whether the authorized clients of all services are on the disk as they are in memory.
-pub fn are_stored(registry: &ServiceRegistry) -> bool {
+pub(crate) fn are_stored(registry: &ServiceRegistry) -> bool {
     registry.served().iter().all(|shared| shared.service.clients.are_stored())
 }
 
 /// Repeat the failed writes of authorized clients, unless another process owns the files. Blocks.
-pub fn store_again(registry: &ServiceRegistry, change_lock: &ChangeLock) {
+pub(crate) fn store_again(registry: &ServiceRegistry, change_lock: &ChangeLock) {
     let Ok(_guard) = change_lock.begin_change(ChangeKind::Clients) else { return };
     for shared in registry.served() {
         // The first failure was reported.
@@ -68,7 +68,7 @@ pub fn store_again(registry: &ServiceRegistry, change_lock: &ChangeLock) {
 /// Revoking a client can schedule a *disconnect*, which closes all circuits of the service. This
 /// carries out the disconnects that are due at `now`. It includes the generations that a reload has
 /// replaced, and those that are draining.
-pub fn disconnect_due(registry: &ServiceRegistry, now: Instant) {
+pub(crate) fn disconnect_due(registry: &ServiceRegistry, now: Instant) {
     for shared in
         registry.all().iter().filter(|shared| shared.service.clients.disconnect_if_due(now))
     {
@@ -77,7 +77,7 @@ pub fn disconnect_due(registry: &ServiceRegistry, now: Instant) {
 }
 
 /// List, add or remove authorized clients. Blocks.
-pub fn command(
+pub(crate) fn command(
     registry: &ServiceRegistry,
     command: &ClientsCommand,
 ) -> Result<ClientsAnswer, AdminError> {

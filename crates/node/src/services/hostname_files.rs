@@ -17,7 +17,7 @@ use crate::services::registry::ServiceRegistry;
 
 /// Writes the files, and keeps the errors of the last attempt for the status.
 #[derive(Default)]
-pub struct HostnameFiles {
+pub(crate) struct HostnameFiles {
     /// The error message for each service whose file could not be written, by service name.
     errors: Mutex<BTreeMap<String, String>>,
     /// Notified by [`Self::refresh`].
@@ -26,17 +26,17 @@ pub struct HostnameFiles {
 
 impl HostnameFiles {
     /// Returns the reason why this service's file could not be written, if the last attempt failed.
-    pub fn error(&self, service: &str) -> Option<String> {
+    pub(crate) fn error(&self, service: &str) -> Option<String> {
         self.errors.lock().get(service).cloned()
     }
 
     /// Have [`Self::run`] write the files again, although the list of services may be unchanged.
-    pub fn refresh(&self) {
+    pub(crate) fn refresh(&self) {
         self.refresh_requested.notify_one();
     }
 
     /// Keep the files up to date, for as long as the future is polled.
-    pub async fn run(&self, registry: &ServiceRegistry) {
+    pub(crate) async fn run(&self, registry: &ServiceRegistry) {
         let mut services = registry.subscribe();
         loop {
             self.write_all(registry);

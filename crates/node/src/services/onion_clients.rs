@@ -22,13 +22,13 @@ pub struct OnionClients {
 
 impl OnionClients {
     /// Register a core's client.
-    pub fn register(&self, core: CoreId, client: OnionClient) {
+    pub(crate) fn register(&self, core: CoreId, client: OnionClient) {
         self.clients.write().insert(core, Arc::new(client));
         self.client_added.notify_waiters();
     }
 
     /// Remove a core's client.
-    pub fn unregister(&self, core: CoreId) {
+    pub(crate) fn unregister(&self, core: CoreId) {
         self.clients.write().remove(&core);
     }
 

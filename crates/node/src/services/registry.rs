@@ -8,8 +8,8 @@
 //! A *configured* service is in the configuration. An *added* service is not: it was created at run
 //! time. [`ServiceRegistry::add`] puts services of both kinds into the registry.
 
-#[cfg(any(test, feature = "fault-injection"))]
-pub mod testing;
+#[cfg(test)]
+pub(crate) mod testing;
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::PathBuf;
@@ -82,7 +82,7 @@ pub struct ControlPart {
     /// The service's revision counters.
     pub revisions: Revisions,
     /// The earlier generations that the service replaces.
-    pub replaces: Vec<Arc<ServiceShared>>,
+    pub(crate) replaces: Vec<Arc<ServiceShared>>,
 }
 
 /// One service, as all threads see it.
@@ -92,23 +92,23 @@ pub struct ServiceShared {
     /// The proxy, with the ports and backends. All generations of one address share it.
     pub proxy: Arc<ServiceProxy>,
     /// The circuits of a program's test. All generations of one address share them.
-    pub test_circuits: Arc<TestCircuits>,
+    pub(crate) test_circuits: Arc<TestCircuits>,
     /// The address, `<56 characters>.onion`.
     pub onion: String,
     /// Whether the service was added at run time. Such a service has one generation, and no
     /// external instance (C tor daemon or remote instance).
-    pub is_added: bool,
+    pub(crate) is_added: bool,
     /// The directory of the service's files: the state directory, unless the service was added at
     /// run time.
     pub directory: PathBuf,
     mask: FileMask,
     /// Set when a controller removes the service. It then refuses new streams, and its open streams
     /// have no time limit.
-    pub finishes_streams: Arc<AtomicBool>,
+    pub(crate) finishes_streams: Arc<AtomicBool>,
     /// The key `intro_instances`, if it is set.
     intro_instances: Option<u16>,
     /// A warning for the status, if single onion mode may have revealed this address's location.
-    pub warning: Option<&'static str>,
+    pub(crate) warning: Option<&'static str>,
     /// Whether `served.json` has this generation. Written when a failed write is repeated.
     is_recorded: AtomicBool,
     /// The service's keys. Written by a reload, the vault and the cluster; read by the publisher.
@@ -209,7 +209,7 @@ impl ServiceShared {
     }
 
     /// Whether the service's keys are locked.
-    pub fn is_locked(&self) -> bool {
+    pub(crate) fn is_locked(&self) -> bool {
         matches!(**self.keys.borrow(), ServiceKeys::Locked(_))
     }
 
@@ -270,7 +270,7 @@ impl ServiceShared {
     }
 
     /// Returns a receiver that sees each change of the command.
-    pub fn commands(&self) -> watch::Receiver<RunCommand> {
+    pub(crate) fn commands(&self) -> watch::Receiver<RunCommand> {
         self.command.subscribe()
     }
 
@@ -281,7 +281,7 @@ impl ServiceShared {
 
     /// Returns a warning for the operator if this node lacks its cluster's majority, so that a
     /// change may not reach the HSDirs.
-    pub fn why_change_waits(&self) -> Option<&'static str> {
+    pub(crate) fn why_change_waits(&self) -> Option<&'static str> {
         let is_alone = self.service.permit.is_withheld(Reason::Alone);
         let waits =
             (is_alone || self.peer_state.is_cut_off()) && !self.service.has_own_descriptors();
@@ -300,7 +300,7 @@ impl ServiceShared {
 }
 
 /// Whether `wanted` differs from `running` in a setting that [`reconfigure`] cannot apply.
-pub fn needs_new_generation(running: &ServiceShared, wanted: &ServiceConfig) -> bool {
+pub(crate) fn needs_new_generation(running: &ServiceShared, wanted: &ServiceConfig) -> bool {
     // Every field is named, so a new field does not compile until it has its place.
     let ServiceConfig {
         settings,
@@ -324,7 +324,7 @@ pub fn needs_new_generation(running: &ServiceShared, wanted: &ServiceConfig) -> 
 /// Apply the settings that take effect without a new generation to the running `generations` of one
 /// address. The generations share one proxy, so new streams on an older generation's circuits go to
 /// the new backends.
-pub fn reconfigure(generations: &[Arc<ServiceShared>], config: &ServiceConfig) {
+pub(crate) fn reconfigure(generations: &[Arc<ServiceShared>], config: &ServiceConfig) {
     let Some(newest) = generations.last() else { return };
     let ServiceConfig { settings, ports, circuit_limits, .. } = config;
     newest.proxy.rename_service(&settings.name);
@@ -389,7 +389,7 @@ impl ServiceRegistry {
     ///
     /// # Errors
     /// When its revision counters cannot be read.
-    pub fn make_added(
+    pub(crate) fn make_added(
         &self,
         config: ServiceConfig,
         keys: Arc<ServiceKeys>,
@@ -429,17 +429,17 @@ impl ServiceRegistry {
     }
 
     /// As [`Self::served`], without the services that were added at run time.
-    pub fn configured(&self) -> Vec<Arc<ServiceShared>> {
+    pub(crate) fn configured(&self) -> Vec<Arc<ServiceShared>> {
         self.served_of(|shared| !shared.is_added)
     }
 
     /// The names of the services that [`Self::configured`] returns.
-    pub fn configured_names(&self) -> Vec<String> {
+    pub(crate) fn configured_names(&self) -> Vec<String> {
         self.configured().iter().map(|shared| shared.name().to_owned()).collect()
     }
 
     /// As [`Self::all`], without the services that were added at run time.
-    pub fn all_configured(&self) -> Vec<Arc<ServiceShared>> {
+    pub(crate) fn all_configured(&self) -> Vec<Arc<ServiceShared>> {
         self.current.borrow().iter().filter(|shared| !shared.is_added).cloned().collect()
     }
 
@@ -451,7 +451,7 @@ impl ServiceRegistry {
 
     /// Returns one generation for each proxy ([`ServiceProxy`]): the oldest of its generations that
     /// passes `filter`.
-    pub fn one_per_proxy(
+    pub(crate) fn one_per_proxy(
         &self,
         filter: impl Fn(&ServiceShared) -> bool,
     ) -> Vec<Arc<ServiceShared>> {
@@ -465,19 +465,19 @@ impl ServiceRegistry {
     }
 
     /// Watch the list of services.
-    pub fn subscribe(&self) -> watch::Receiver<Vec<Arc<ServiceShared>>> {
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Vec<Arc<ServiceShared>>> {
         self.current.subscribe()
     }
 
     /// The generations of an address, including those that drain; the oldest first.
-    pub fn generations(&self, onion: &str) -> Vec<Arc<ServiceShared>> {
+    pub(crate) fn generations(&self, onion: &str) -> Vec<Arc<ServiceShared>> {
         self.current.borrow().iter().filter(|shared| shared.onion == onion).cloned().collect()
     }
 
     /// Apply `service`'s client authorization to all generations of its address. That includes a
     /// removed service that still drains: a controller drops a client by removing the service, and
     /// adding it again. Blocks.
-    pub fn configure_clients(&self, service: &Arc<ServiceShared>) {
+    pub(crate) fn configure_clients(&self, service: &Arc<ServiceShared>) {
         let newest = self.generations(&service.onion).pop().unwrap_or_else(|| Arc::clone(service));
         let result = service.service.configure_clients(&newest.service, &service.directory);
         if let Err(error) = result {
@@ -494,7 +494,7 @@ impl ServiceRegistry {
 
     /// Wait until the service with this address is removed, so that none of its generations accepts
     /// clients.
-    pub async fn address_removed(&self, onion: &str) {
+    pub(crate) async fn address_removed(&self, onion: &str) {
         let serves = |shared: &Arc<ServiceShared>| shared.command() < RunCommand::Drain;
         while let Some(shared) = self.generations(onion).into_iter().find(serves) {
             shared.wait_until(RunCommand::Drain).await;
@@ -518,7 +518,7 @@ impl ServiceRegistry {
     /// Close the introduction points of removed services, and erase the stored introduction points
     /// of all addresses that are no longer served. Call it only when this process owns the state
     /// directory. Blocks.
-    pub fn erase_unused_points(&self) {
+    pub(crate) fn erase_unused_points(&self) {
         let served: Vec<String> =
             self.configured().iter().map(|shared| shared.onion.clone()).collect();
         let mut erased = Ok(());
@@ -533,13 +533,13 @@ impl ServiceRegistry {
     }
 
     /// Whether `served.json` has all configured services.
-    pub fn are_recorded(&self) -> bool {
+    pub(crate) fn are_recorded(&self) -> bool {
         self.all_configured().iter().all(|shared| shared.is_recorded.load(Ordering::Relaxed))
     }
 
     /// Repeat the failed writes of `served.json`. Call it only when this process owns the state
     /// directory. Blocks.
-    pub fn record_again(&self) {
+    pub(crate) fn record_again(&self) {
         // The oldest generation comes first, so the newest one's name stays.
         for shared in self.all_configured() {
             let link_route = shared.config.lock().link_route;

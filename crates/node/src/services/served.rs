@@ -26,7 +26,7 @@ const REVEALED: &str = "not anonymous: this address was served in single onion m
                         location may be known for good; only a new key hides it";
 
 /// Why a service that was private is refused.
-pub const WAS_PRIVATE: &str = "it had authorized clients, and RustBalance would serve everybody \
+pub(crate) const WAS_PRIVATE: &str = "it had authorized clients, and RustBalance would serve everybody \
                                who knows the address: in [service.clients], write `directory` \
                                again, or `public = true`";
 
@@ -122,12 +122,12 @@ impl ServedAddresses {
 }
 
 /// Returns an error message if the record cannot be read.
-pub fn problem(state_dir: &Path) -> Option<String> {
+pub(crate) fn problem(state_dir: &Path) -> Option<String> {
     ServedAddresses::load(state_dir).err()
 }
 
 /// Returns an error message if the address `onion` would lose a protection that it has had.
-pub fn refusal(state_dir: &Path, service: &ServiceConfig, onion: &str) -> Option<String> {
+pub(crate) fn refusal(state_dir: &Path, service: &ServiceConfig, onion: &str) -> Option<String> {
     let settings = &service.settings;
     let served = match ServedAddresses::load(state_dir) {
         Ok(served) => served,

@@ -12,11 +12,11 @@ use tokio::sync::watch;
 
 /// One service's circuits, each with whether it is open.
 #[derive(Debug, Default)]
-pub struct TestCircuits(Mutex<BTreeMap<CircuitId, watch::Sender<bool>>>);
+pub(crate) struct TestCircuits(Mutex<BTreeMap<CircuitId, watch::Sender<bool>>>);
 
 impl TestCircuits {
     /// Opens `circuit` if it is new. Returns a future that completes when the circuit is closed.
-    pub fn enter(&self, circuit: CircuitId) -> impl Future<Output = ()> + Send + use<> {
+    pub(crate) fn enter(&self, circuit: CircuitId) -> impl Future<Output = ()> + Send + use<> {
         let mut circuits = self.0.lock();
         let mut is_open =
             circuits.entry(circuit).or_insert_with(|| watch::Sender::new(true)).subscribe();
@@ -27,7 +27,7 @@ impl TestCircuits {
     }
 
     /// Closes `circuit`; returns whether it was open.
-    pub fn close(&self, circuit: CircuitId) -> bool {
+    pub(crate) fn close(&self, circuit: CircuitId) -> bool {
         self.0.lock().get(&circuit).is_some_and(|is_open| is_open.send_replace(false))
     }
 

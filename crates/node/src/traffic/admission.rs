@@ -21,7 +21,7 @@ use crate::services::registry::{ServiceRegistry, ServiceShared};
 ///
 /// # Errors
 /// [`AdminError`]; nothing has changed then.
-pub fn command(
+pub(crate) fn command(
     registry: &ServiceRegistry,
     change_lock: &ChangeLock,
     request: &AdmissionRequest,
@@ -70,7 +70,7 @@ fn check_bounds(limits: AdmissionLimits) -> Result<(), AdminError> {
 }
 
 /// Tightens the admission of one generation, or resets it if `limits` is `None`.
-pub fn set_limits(shared: &ServiceShared, limits: Option<AdmissionLimits>) {
+pub(crate) fn set_limits(shared: &ServiceShared, limits: Option<AdmissionLimits>) {
     let Some(pow) = &shared.service.pow else { return };
     let now = clock::now();
     let Some(AdmissionLimits { rate, effort, seconds, .. }) = limits else {
@@ -80,7 +80,7 @@ pub fn set_limits(shared: &ServiceShared, limits: Option<AdmissionLimits>) {
 }
 
 /// Returns the limits that are in force, with the seconds that are left, rounded up.
-pub fn limits(shared: &ServiceShared) -> Option<AdmissionLimits> {
+pub(crate) fn limits(shared: &ServiceShared) -> Option<AdmissionLimits> {
     let now = clock::now();
     let Tightening { rate, effort, until } = shared.service.pow.as_ref()?.tightening(now)?;
     Some(AdmissionLimits::new(rate, effort, (until - now).as_secs_f64().ceil() as u64))

@@ -25,7 +25,7 @@ use crate::traffic::listeners::Listeners;
 
 /// Returns at most `count` circuits, as `keep_busiest` chooses them. A listener's circuit is
 /// known only if a limit makes the proxy count its streams.
-pub fn busiest(registry: &ServiceRegistry, count: usize) -> Vec<BusyCircuit> {
+pub(crate) fn busiest(registry: &ServiceRegistry, count: usize) -> Vec<BusyCircuit> {
     let generations = registry.all();
     let with_proxies = registry.one_per_proxy(|_| true);
     let mut circuits = Vec::new();
@@ -71,7 +71,7 @@ fn keep_busiest<T>(circuits: &mut Vec<(CircuitUsage, T)>, count: usize) {
 
 /// Close a client's circuit; returns whether it was open. For a C tor daemon's circuit, waits for
 /// the daemon's answer.
-pub fn close(
+pub(crate) fn close(
     registry: &ServiceRegistry,
     listeners: &Listeners,
     circuit: CircuitId,
@@ -91,7 +91,7 @@ pub fn close(
 ///
 /// The verdict on a listener's circuit is stored in every service, because such a circuit may
 /// belong to any of them, and its end is not reported.
-pub fn set_verdict(
+pub(crate) fn set_verdict(
     registry: &ServiceRegistry,
     listeners: &Listeners,
     circuit: CircuitId,

@@ -20,7 +20,7 @@ pub struct Listeners {
     /// The listeners that accept connections.
     current: watch::Sender<Vec<Arc<ClientListener>>>,
     /// Decides which core serves a connection.
-    pub handoff: Arc<Handoff>,
+    pub(crate) handoff: Arc<Handoff>,
     /// Already bound sockets that were passed in at the start.
     sockets: PassedSockets,
     registry: Arc<ServiceRegistry>,
@@ -55,7 +55,7 @@ impl Listeners {
     }
 
     /// The already bound sockets that were passed in at the start.
-    pub fn sockets(&self) -> &PassedSockets {
+    pub(crate) fn sockets(&self) -> &PassedSockets {
         &self.sockets
     }
 
@@ -65,7 +65,7 @@ impl Listeners {
     }
 
     /// The configurations of the listeners that accept connections.
-    pub fn configs(&self) -> Vec<ListenConfig> {
+    pub(crate) fn configs(&self) -> Vec<ListenConfig> {
         self.current.borrow().iter().map(|listener| listener.config().clone()).collect()
     }
 
@@ -212,7 +212,7 @@ impl Listeners {
     /// Bind all listeners again, even at addresses where another process listens. If a listener
     /// cannot be opened, the current listener with the same configuration stays. The other
     /// listeners are not affected. Returns the errors.
-    pub fn rebind(&self, configs: &[ListenConfig]) -> Vec<ListenerError> {
+    pub(crate) fn rebind(&self, configs: &[ListenConfig]) -> Vec<ListenerError> {
         let mut planned = Vec::new();
         let mut errors = Vec::new();
         let existing = self.all();
@@ -237,7 +237,7 @@ impl Listeners {
     ///
     /// # Errors
     /// As [`Listeners::set`].
-    pub fn update_daemon_listeners(&self) -> Result<bool, ListenerError> {
+    pub(crate) fn update_daemon_listeners(&self) -> Result<bool, ListenerError> {
         self.set(&self.configs())
     }
 

@@ -43,7 +43,7 @@ fn choose_daemons(count: u16, existing: &BTreeSet<u16>) -> BTreeSet<u16> {
 impl Turbo {
     /// Add and remove daemons to match the wanted number, for as long as the future is polled. Runs
     /// on the control core.
-    pub async fn follow_daemons(&self, listeners: &Listeners) {
+    pub(crate) async fn follow_daemons(&self, listeners: &Listeners) {
         let mut wanted = self.daemons.watch_wanted_count();
         let error_log = Repeats::new();
         let mut leaving = AllLeaving::new();

@@ -14,7 +14,7 @@ const COMMAND_SECONDS_MAX: &str = "300";
 const PASSPHRASE: &str = "correct horse battery staple";
 
 /// A container; its processes and files end when it is dropped.
-pub struct Container {
+pub(crate) struct Container {
     pub name: &'static str,
     disk: tempfile::TempDir,
     /// The root of systemd's cgroups.
@@ -28,7 +28,7 @@ impl Container {
     ///
     /// # Errors
     /// If this process cannot make a cgroup of version 2 below its own.
-    pub fn new(name: &'static str) -> std::io::Result<Container> {
+    pub(crate) fn new(name: &'static str) -> std::io::Result<Container> {
         let mut mounts = ["/sys/fs/cgroup", "/sys/fs/cgroup/unified"].map(Path::new).into_iter();
         let mount = mounts.find(|mount| mount.join("cgroup.controllers").exists());
         let cgroups = std::fs::read_to_string("/proc/self/cgroup")?;
@@ -39,7 +39,7 @@ impl Container {
         Ok(Container { name, disk: tempfile::tempdir()?, cgroup, unshare: None })
     }
 
-    pub fn boot(&mut self, lab: &Lab) {
+    pub(crate) fn boot(&mut self, lab: &Lab) {
         std::fs::create_dir_all(&self.cgroup).expect("it could be made before");
         let script = "echo $$ >\"$0\"/cgroup.procs
             exec unshare --mount --pid --uts --ipc --cgroup --kill-child \"$@\"";
@@ -59,7 +59,7 @@ impl Container {
     }
 
     /// Kills all processes at once.
-    pub fn power_off(&mut self) {
+    pub(crate) fn power_off(&mut self) {
         if let Some(mut unshare) = self.unshare.take() {
             let _ = unshare.kill();
             let _ = unshare.wait();
@@ -72,13 +72,13 @@ impl Container {
     }
 
     /// Returns the path, on this machine, of a file on the container's disk.
-    pub fn path(&self, file: &str) -> PathBuf {
+    pub(crate) fn path(&self, file: &str) -> PathBuf {
         self.disk.path().join(file)
     }
 
     /// Runs a line of the shell as root on a terminal, and answers its questions. Returns its
     /// output, as an error if it fails.
-    pub fn run(&self, line: &str) -> Result<String, String> {
+    pub(crate) fn run(&self, line: &str) -> Result<String, String> {
         let mut command = Command::new("nsenter");
         command.env_clear().env("PATH", "/usr/sbin:/usr/bin").env("SHELL", "/bin/bash");
         command.args(["--all", "--target", &self.init().expect("the container runs")]);
@@ -101,7 +101,7 @@ impl Container {
     }
 
     /// Runs a line that has to succeed, and shows it with its output.
-    pub fn does(&self, line: &str) -> String {
+    pub(crate) fn does(&self, line: &str) -> String {
         let output = self.run(line).unwrap_or_else(|output| panic!("{line}\n{output}"));
         println!("{}# {line}\n{output}", self.name);
         output

@@ -7,7 +7,7 @@ use std::cell::Cell;
 
 /// What was counted on a thread.
 #[derive(Clone, Copy, Debug)]
-pub struct Count {
+pub(crate) struct Count {
     /// Allocations; a reallocation is one too.
     pub allocations: usize,
     /// Bytes that were allocated, less those that were freed.
@@ -25,7 +25,7 @@ thread_local! {
 }
 
 /// Does `work`, and counts its allocations.
-pub fn counted<T>(work: impl FnOnce() -> T) -> T {
+pub(crate) fn counted<T>(work: impl FnOnce() -> T) -> T {
     let was_counting = IS_COUNTING.replace(true);
     let result = work();
     IS_COUNTING.set(was_counting);
@@ -33,7 +33,7 @@ pub fn counted<T>(work: impl FnOnce() -> T) -> T {
 }
 
 /// The count of this thread so far.
-pub fn count() -> Count {
+pub(crate) fn count() -> Count {
     COUNT.get()
 }
 

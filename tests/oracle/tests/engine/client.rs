@@ -15,10 +15,10 @@ use tor_proto::bench_utils::{
 use crate::relay::{compose, parse, with_body};
 
 /// Bytes of a full DATA cell.
-pub const FULL: usize = 498;
+pub(crate) const FULL: usize = 498;
 
 /// A client that has met the service.
-pub struct Client {
+pub(crate) struct Client {
     sending: Box<dyn OutboundClientLayer>,
     receiving: Box<dyn InboundClientLayer>,
     vegas: Option<VegasParameters>,
@@ -39,7 +39,7 @@ pub struct Client {
 
 /// A stream of a client.
 #[derive(Default)]
-pub struct Stream {
+pub(crate) struct Stream {
     pub is_connected: bool,
     /// The reason of the service's END.
     pub end: Option<u8>,
@@ -67,17 +67,17 @@ pub struct Stream {
 }
 
 /// The data of a circuit's SENDME.
-pub fn sendme(tag: &[u8]) -> Vec<u8> {
+pub(crate) fn sendme(tag: &[u8]) -> Vec<u8> {
     [&[1, 0, 20], tag].concat()
 }
 
 /// The data of an XON.
-pub fn xon(rate: u32) -> Vec<u8> {
+pub(crate) fn xon(rate: u32) -> Vec<u8> {
     [&[0][..], &rate.to_be_bytes()].concat()
 }
 
 impl Client {
-    pub fn new(keys: &[u8; 128], vegas: Option<VegasParameters>) -> Client {
+    pub(crate) fn new(keys: &[u8; 128], vegas: Option<VegasParameters>) -> Client {
         let seed = [&keys[..], &[0; 20]].concat();
         let pair = tor1::CryptStatePair::<Aes256Ctr, Sha3_256>::initialize(&seed);
         let (sending, receiving, _) = pair.expect("148 bytes").split_client_layer();
@@ -95,13 +95,13 @@ impl Client {
         }
     }
 
-    pub fn stream(&mut self, id: u16) -> &mut Stream {
+    pub(crate) fn stream(&mut self, id: u16) -> &mut Stream {
         self.senders.insert(id);
         self.streams.get_mut(&id).expect("a stream that the client has begun")
     }
 
     /// Sends a message, whatever the windows say.
-    pub fn say(&mut self, command: u8, stream: u16, data: &[u8]) {
+    pub(crate) fn say(&mut self, command: u8, stream: u16, data: &[u8]) {
         let tag = self.seal(compose(command, stream, data, false));
         self.sent_cells += usize::from(command == DATA);
         if command == DATA && self.sent_cells.is_multiple_of(self.increment()) {
@@ -110,28 +110,28 @@ impl Client {
     }
 
     /// Sends any cell with a right digest; returns its tag.
-    pub fn seal(&mut self, mut cell: Cell) -> [u8; 20] {
+    pub(crate) fn seal(&mut self, mut cell: Cell) -> [u8; 20] {
         let tag = with_body(&mut cell, |command, body| self.sending.originate_for(command, body));
         self.outbox.push(cell);
         tag.as_ref().try_into().expect("a tag of tor1")
     }
 
-    pub fn begin(&mut self, id: u16) {
+    pub(crate) fn begin(&mut self, id: u16) {
         self.begin_at(id, 80);
     }
 
-    pub fn begin_at(&mut self, id: u16, port: u16) {
+    pub(crate) fn begin_at(&mut self, id: u16, port: u16) {
         self.streams.insert(id, Stream::default());
         self.say(BEGIN, id, format!(":{port}\0").as_bytes());
     }
 
-    pub fn end(&mut self, id: u16, reason: u8) {
+    pub(crate) fn end(&mut self, id: u16, reason: u8) {
         self.stream(id).has_ended = true;
         self.say(END, id, &[reason]);
     }
 
     /// Sends of the uploads what the windows allow, a cell of each stream in turn.
-    pub fn upload(&mut self) {
+    pub(crate) fn upload(&mut self) {
         let sendmes_max = if self.vegas.is_some() { 8 } else { 10 };
         loop {
             self.senders.retain(|id| self.streams[id].can_send());
@@ -156,7 +156,7 @@ impl Client {
     }
 
     /// Its application takes so many bytes; SENDMEs, XOFF and XON follow from the rest.
-    pub fn read(&mut self, id: u16, bytes: usize) {
+    pub(crate) fn read(&mut self, id: u16, bytes: usize) {
         let xoff_bytes = self.vegas.map(|vegas| vegas.xoff_client as usize * 488);
         let stream = self.stream(id);
         stream.unread_bytes = stream.unread_bytes.saturating_sub(bytes);
@@ -181,7 +181,7 @@ impl Client {
     }
 
     /// A cell has come through all relays.
-    pub fn receive(&mut self, mut cell: Cell) {
+    pub(crate) fn receive(&mut self, mut cell: Cell) {
         let tag = with_body(&mut cell, |cmd, body| self.receiving.decrypt_inbound(cmd, body));
         let tag = tag.expect("a right digest").as_ref().try_into().expect("a tag of tor1");
         let (command, id, data) = parse(&cell, false);
@@ -217,7 +217,7 @@ impl Client {
     }
 
     /// DATA cells for each of the circuit's SENDMEs.
-    pub fn increment(&self) -> usize {
+    pub(crate) fn increment(&self) -> usize {
         self.vegas.map_or(100, |vegas| vegas.sendme_inc as usize)
     }
 }

@@ -25,11 +25,11 @@ use crate::client::Client;
 use crate::relay::{self, LINK_SPECIFIERS, Relay, cell_of, compose, with_body, with_length};
 
 /// Congestion control as in the public network.
-pub const VEGAS: Option<VegasParameters> = Some(VegasParameters::PUBLIC_NETWORK);
+pub(crate) const VEGAS: Option<VegasParameters> = Some(VegasParameters::PUBLIC_NETWORK);
 /// Both kinds of flow control.
-pub const FLOWS: [Option<VegasParameters>; 2] = [VEGAS, None];
+pub(crate) const FLOWS: [Option<VegasParameters>; 2] = [VEGAS, None];
 /// All handshakes.
-pub const HANDSHAKES: [HandshakeKind; 4] = [
+pub(crate) const HANDSHAKES: [HandshakeKind; 4] = [
     HandshakeKind::NtorV3Cgo,
     HandshakeKind::Ntor,
     HandshakeKind::NtorV3,
@@ -37,7 +37,7 @@ pub const HANDSHAKES: [HandshakeKind; 4] = [
 ];
 
 /// The engine and all that it speaks with. The engine's allocations are counted.
-pub struct Network {
+pub(crate) struct Network {
     pub engine: NativeEngine,
     pub now: Instant,
     pub rng: StdRng,
@@ -57,7 +57,7 @@ pub struct Network {
 }
 
 /// A link to a guard.
-pub struct Link {
+pub(crate) struct Link {
     pub key: LinkKey,
     pub delay: Duration,
     /// Whether it takes no cells of the engine.
@@ -69,7 +69,7 @@ pub struct Link {
 }
 
 /// The far side of a circuit.
-pub struct Path {
+pub(crate) struct Path {
     pub key: CircuitKey,
     pub link: usize,
     /// Known from its CREATE2 on.
@@ -92,7 +92,7 @@ pub struct Path {
 
 impl Network {
     /// With one link.
-    pub fn new(seed: u64) -> Network {
+    pub(crate) fn new(seed: u64) -> Network {
         let mut rng = StdRng::seed_from_u64(seed);
         let mut network = Network {
             engine: NativeEngine::new(CipherBackend::detect(), rng.random(), usize::MAX),
@@ -111,7 +111,7 @@ impl Network {
         network
     }
 
-    pub fn add_link(&mut self) -> usize {
+    pub(crate) fn add_link(&mut self) -> usize {
         let (key, delay) = (self.engine.add_link(), Duration::from_millis(10));
         let (outward, inward) = (VecDeque::new(), VecDeque::new());
         self.links.push(Link { key, delay, is_blocked: false, takes_bulk: true, outward, inward });
@@ -119,7 +119,7 @@ impl Network {
     }
 
     /// Begins a circuit; returns the number of its path.
-    pub fn create(&mut self, link: usize, handshake: HandshakeKind) -> usize {
+    pub(crate) fn create(&mut self, link: usize, handshake: HandshakeKind) -> usize {
         let hop = relay::hop(handshake);
         let key = counted(|| self.engine.create(self.links[link].key, &hop));
         self.paths.push(Path {
@@ -139,7 +139,7 @@ impl Network {
     }
 
     /// Builds a circuit through a relay for each handshake.
-    pub fn build(&mut self, link: usize, handshakes: &[HandshakeKind]) -> usize {
+    pub(crate) fn build(&mut self, link: usize, handshakes: &[HandshakeKind]) -> usize {
         let path = self.create(link, handshakes[0]);
         let key = self.paths[path].key;
         for next in handshakes[1..].iter().map(|kind| Some(relay::hop(*kind))).chain([None]) {
@@ -153,7 +153,7 @@ impl Network {
     }
 
     /// Joins a circuit with a client.
-    pub fn meet(&mut self, path: usize, vegas: Option<VegasParameters>) {
+    pub(crate) fn meet(&mut self, path: usize, vegas: Option<VegasParameters>) {
         let (cookie, answer, keys) = (&self.rng.random(), &self.rng.random(), &self.rng.random());
         let parameters = Parameters { fixed_window: 1000, vegas };
         let client = Rendezvous {
@@ -172,12 +172,12 @@ impl Network {
         self.paths[path].client = Some(Client::new(keys, vegas));
     }
 
-    pub fn client(&mut self, path: usize) -> &mut Client {
+    pub(crate) fn client(&mut self, path: usize) -> &mut Client {
         self.paths[path].client.as_mut().expect("a circuit with a client")
     }
 
     /// The next stream that has begun.
-    pub fn take_begin(&mut self) -> StreamKey {
+    pub(crate) fn take_begin(&mut self) -> StreamKey {
         let at = self.events.iter().position(|event| matches!(event, EngineEvent::Begin { .. }));
         match at.map(|at| self.events.remove(at)) {
             Some(EngineEvent::Begin { stream, port: 80, .. }) => stream,
@@ -186,7 +186,7 @@ impl Network {
     }
 
     /// The client begins a stream, and the service accepts it.
-    pub fn open(&mut self, path: usize, id: u16) -> StreamKey {
+    pub(crate) fn open(&mut self, path: usize, id: u16) -> StreamKey {
         self.client(path).begin(id);
         self.settle();
         let stream = self.take_begin();
@@ -197,20 +197,20 @@ impl Network {
     }
 
     /// Whether this event has come; it is taken.
-    pub fn take(&mut self, event: EngineEvent) -> bool {
+    pub(crate) fn take(&mut self, event: EngineEvent) -> bool {
         self.collect();
         let at = self.events.iter().position(|other| *other == event);
         at.map(|at| self.events.remove(at)).is_some()
     }
 
-    pub fn random_bytes(&mut self, length: usize) -> Vec<u8> {
+    pub(crate) fn random_bytes(&mut self, length: usize) -> Vec<u8> {
         let mut bytes = vec![0; length];
         self.rng.fill_bytes(&mut bytes);
         bytes
     }
 
     /// Writes until the stream has to wait; returns how many bytes it has taken.
-    pub fn fill(&mut self, stream: StreamKey, bytes: &[u8]) -> usize {
+    pub(crate) fn fill(&mut self, stream: StreamKey, bytes: &[u8]) -> usize {
         let mut written = 0;
         while written < bytes.len() {
             match counted(|| self.engine.write(stream, &bytes[written..], self.now)) {
@@ -223,7 +223,7 @@ impl Network {
     }
 
     /// Writes again at each `Writable`, until all is written or none follows.
-    pub fn write(&mut self, stream: StreamKey, bytes: &[u8]) -> usize {
+    pub(crate) fn write(&mut self, stream: StreamKey, bytes: &[u8]) -> usize {
         let mut written = self.fill(stream, bytes);
         while written < bytes.len() && self.wait_for(EngineEvent::Writable(stream)) {
             written += self.fill(stream, &bytes[written..]);
@@ -233,7 +233,7 @@ impl Network {
     }
 
     /// Reads again at each `Readable`, until none follows; returns the last result too.
-    pub fn read(&mut self, stream: StreamKey) -> (Vec<u8>, Result<usize, StreamError>) {
+    pub(crate) fn read(&mut self, stream: StreamKey) -> (Vec<u8>, Result<usize, StreamError>) {
         let (mut bytes, mut room) = (Vec::new(), [0; 16_384]);
         loop {
             match counted(|| self.engine.read(stream, &mut room, self.now)) {
@@ -245,7 +245,7 @@ impl Network {
     }
 
     /// Runs until this event has come, or nothing is left to happen.
-    pub fn wait_for(&mut self, event: EngineEvent) -> bool {
+    pub(crate) fn wait_for(&mut self, event: EngineEvent) -> bool {
         while !self.take(event) {
             if !self.advance() {
                 return false;
@@ -255,23 +255,23 @@ impl Network {
     }
 
     /// Runs until nothing is left to happen.
-    pub fn settle(&mut self) {
+    pub(crate) fn settle(&mut self) {
         while self.advance() {}
     }
 
     /// One step, or the time until the next; whether there was either.
-    pub fn advance(&mut self) -> bool {
+    pub(crate) fn advance(&mut self) -> bool {
         self.step() || self.next_time().map(|next| self.now = next).is_some()
     }
 
     /// When a cell arrives next, or the engine has its deadline.
-    pub fn next_time(&self) -> Option<Instant> {
+    pub(crate) fn next_time(&self) -> Option<Instant> {
         let first = self.links.iter().flat_map(|link| [link.outward.front(), link.inward.front()]);
         first.flatten().map(|(at, _)| *at).chain(self.engine.next_deadline()).min()
     }
 
     /// Moves a batch each way on each link; whether anything has happened.
-    pub fn step(&mut self) -> bool {
+    pub(crate) fn step(&mut self) -> bool {
         let (now, mut has_moved) = (self.now, false);
         counted(|| self.engine.handle_timeout(now));
         has_moved |= self.transmit();
@@ -326,7 +326,7 @@ impl Network {
     }
 
     /// Ends every stream and circuit: no memory may remain.
-    pub fn finish(mut self) {
+    pub(crate) fn finish(mut self) {
         self.collect();
         self.begun.iter().for_each(|stream| self.engine.end(*stream, 1, self.now));
         self.paths.iter().for_each(|path| self.engine.close(path.key));
@@ -353,7 +353,7 @@ fn arrived(cells: &mut VecDeque<(Instant, Cell)>, now: Instant) -> Option<Cell> 
 
 impl Path {
     /// Passes what the client has to send through the relays, into the outbox.
-    pub fn flush(&mut self) {
+    pub(crate) fn flush(&mut self) {
         let Some(client) = &mut self.client else { return };
         client.upload();
         for cell in std::mem::take(&mut client.outbox) {
@@ -362,7 +362,7 @@ impl Path {
     }
 
     /// A relay sends a message; the guard is number 0.
-    pub fn relay_says(&mut self, number: usize, command: u8, data: &[u8]) {
+    pub(crate) fn relay_says(&mut self, number: usize, command: u8, data: &[u8]) {
         self.flush();
         let relay = &mut self.relays[number];
         let mut cell = compose(command, 0, data, relay.is_cgo);
@@ -371,12 +371,12 @@ impl Path {
     }
 
     /// The guard sends a cell whose body is zero.
-    pub fn guard_sends(&mut self, command: u8) {
+    pub(crate) fn guard_sends(&mut self, command: u8) {
         self.guard_sends_with(command, &[]);
     }
 
     /// The same, with a body.
-    pub fn guard_sends_with(&mut self, command: u8, body: &[u8]) {
+    pub(crate) fn guard_sends_with(&mut self, command: u8, body: &[u8]) {
         self.flush();
         self.outbox.push(cell_of(command, body));
     }

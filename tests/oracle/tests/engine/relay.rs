@@ -24,12 +24,12 @@ const REPLY_SECRET: [u8; 32] = [0x22; 32];
 const ED_IDENTITY: [u8; 32] = [0x33; 32];
 const RSA_IDENTITY: [u8; 20] = [0x44; 20];
 /// One specifier: an IPv4 address and a port.
-pub const LINK_SPECIFIERS: [u8; 9] = [1, 0, 6, 192, 0, 2, 1, 1, 187];
+pub(crate) const LINK_SPECIFIERS: [u8; 9] = [1, 0, 6, 192, 0, 2, 1, 1, 187];
 const NTOR: &[u8] = b"ntor-curve25519-sha256-1";
 const NTOR_V3: &[u8] = b"ntor3-curve25519-sha3_256-1";
 
 /// A relay's state for one circuit.
-pub struct Relay {
+pub(crate) struct Relay {
     pub is_cgo: bool,
     /// KH: the end of tor-proto's seed.
     pub binding: Vec<u8>,
@@ -38,14 +38,17 @@ pub struct Relay {
 }
 
 /// What an engine has to know of any relay.
-pub fn hop(handshake: HandshakeKind) -> Hop {
+pub(crate) fn hop(handshake: HandshakeKind) -> Hop {
     let ntor_key = public(ONION_SECRET);
     let keys = RelayKeys { ed_identity: ED_IDENTITY, rsa_identity: RSA_IDENTITY, ntor_key };
     Hop { keys, handshake, link_specifiers: LINK_SPECIFIERS.to_vec(), sendme_inc: 31 }
 }
 
 /// Lets tor-proto work on a cell's body.
-pub fn with_body<T>(cell: &mut Cell, work: impl FnOnce(ChanCmd, &mut RelayCellBody) -> T) -> T {
+pub(crate) fn with_body<T>(
+    cell: &mut Cell,
+    work: impl FnOnce(ChanCmd, &mut RelayCellBody) -> T,
+) -> T {
     let mut body = RelayCellBody::from(body(cell));
     let result = work(cell[COMMAND_AT].into(), &mut body);
     cell[BODY_AT..].copy_from_slice(body.as_ref());
@@ -53,7 +56,7 @@ pub fn with_body<T>(cell: &mut Cell, work: impl FnOnce(ChanCmd, &mut RelayCellBo
 }
 
 /// Command, stream and data of a decrypted cell, which tor-cell has to accept as well.
-pub fn parse(cell: &Cell, is_cgo: bool) -> (u8, u16, &[u8]) {
+pub(crate) fn parse(cell: &Cell, is_cgo: bool) -> (u8, u16, &[u8]) {
     let format = if is_cgo { RelayCellFormat::V1 } else { RelayCellFormat::V0 };
     AnyRelayMsgOuter::decode_singleton(format, body(cell)).expect("a message that arti can read");
     let body = &cell[BODY_AT..];
@@ -66,7 +69,7 @@ pub fn parse(cell: &Cell, is_cgo: bool) -> (u8, u16, &[u8]) {
 }
 
 /// A RELAY cell with a message, without ID and encryption.
-pub fn compose(command: u8, stream: u16, data: &[u8], is_cgo: bool) -> Cell {
+pub(crate) fn compose(command: u8, stream: u16, data: &[u8], is_cgo: bool) -> Cell {
     let start = if is_cgo {
         [&[0; 16][..], &[command]].concat()
     } else {
@@ -76,20 +79,20 @@ pub fn compose(command: u8, stream: u16, data: &[u8], is_cgo: bool) -> Cell {
 }
 
 /// A cell without ID.
-pub fn cell_of(command: u8, body: &[u8]) -> Cell {
+pub(crate) fn cell_of(command: u8, body: &[u8]) -> Cell {
     let mut cell = rustbalance_circuit::cell::empty(0, command);
     cell[BODY_AT..][..body.len()].copy_from_slice(body);
     cell
 }
 
 /// The bytes after their length.
-pub fn with_length(bytes: &[u8]) -> Vec<u8> {
+pub(crate) fn with_length(bytes: &[u8]) -> Vec<u8> {
     [&(bytes.len() as u16).to_be_bytes(), bytes].concat()
 }
 
 impl Relay {
     /// Answers `htype | hlen | hdata`.
-    pub fn answer(request: &[u8]) -> (Relay, Vec<u8>) {
+    pub(crate) fn answer(request: &[u8]) -> (Relay, Vec<u8>) {
         let data = &request[4..][..u16::from_be_bytes([request[2], request[3]]).into()];
         let mut keys = [0; 180];
         let (reply, is_cgo) = match request[..2] {

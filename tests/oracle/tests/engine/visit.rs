@@ -8,14 +8,14 @@ use crate::client::Client;
 use crate::network::{Network, Path, VEGAS};
 
 /// The number of the circuit under test.
-pub const FIRST: usize = 0;
+pub(crate) const FIRST: usize = 0;
 /// The number of the other one.
-pub const SECOND: usize = 1;
+pub(crate) const SECOND: usize = 1;
 /// Memory for a circuit's full queue of DATA, and a batch that is unread.
-pub const USUAL_BYTES: usize = 400_000;
+pub(crate) const USUAL_BYTES: usize = 400_000;
 
 /// Both circuits have a client with stream 1, which the service has accepted.
-pub struct Visit {
+pub(crate) struct Visit {
     pub network: Network,
     /// The stream of the first circuit.
     pub stream: StreamKey,
@@ -25,11 +25,11 @@ pub struct Visit {
 
 impl Visit {
     /// The first circuit has one relay.
-    pub fn new(vegas: Option<VegasParameters>) -> Visit {
+    pub(crate) fn new(vegas: Option<VegasParameters>) -> Visit {
         Visit::through(Network::new(1), &[HandshakeKind::NtorV3Congestion], vegas)
     }
 
-    pub fn through(
+    pub(crate) fn through(
         mut network: Network,
         handshakes: &[HandshakeKind],
         vegas: Option<VegasParameters>,
@@ -43,22 +43,22 @@ impl Visit {
         Visit { network, stream, other }
     }
 
-    pub fn client(&mut self) -> &mut Client {
+    pub(crate) fn client(&mut self) -> &mut Client {
         self.network.client(FIRST)
     }
 
-    pub fn path(&mut self) -> &mut Path {
+    pub(crate) fn path(&mut self) -> &mut Path {
         &mut self.network.paths[FIRST]
     }
 
     /// The service writes so many bytes on the first circuit; returns how many it could.
-    pub fn download(&mut self, length: usize) -> usize {
+    pub(crate) fn download(&mut self, length: usize) -> usize {
         self.network.write(self.stream, &vec![7; length])
     }
 
     /// Nothing has closed so far.
     #[track_caller]
-    pub fn assert_open(&mut self) {
+    pub(crate) fn assert_open(&mut self) {
         self.network.settle();
         let events = &self.network.events;
         assert!(!events.iter().any(|event| matches!(event, EngineEvent::Closed(..))), "{events:?}");
@@ -66,7 +66,7 @@ impl Visit {
 
     /// A circuit closes for this cause, with a DESTROY unless the far side has ended it.
     #[track_caller]
-    pub fn assert_closes(&mut self, path: usize, cause: CloseCause) {
+    pub(crate) fn assert_closes(&mut self, path: usize, cause: CloseCause) {
         self.network.settle();
         let closed = EngineEvent::Closed(self.network.paths[path].key, cause);
         assert!(self.network.take(closed), "not {cause:?}: {:?}", self.network.events.last());
@@ -77,7 +77,7 @@ impl Visit {
 
     /// The first circuit closes for this cause, which its writer learns; then [`Visit::finish`].
     #[track_caller]
-    pub fn finish_with(mut self, cause: CloseCause, memory_bytes_max: usize) {
+    pub(crate) fn finish_with(mut self, cause: CloseCause, memory_bytes_max: usize) {
         self.assert_closes(FIRST, cause);
         let written = self.network.engine.write(self.stream, b"late", self.network.now);
         assert_eq!(written, Err(StreamError::Closed(cause)));
@@ -86,7 +86,7 @@ impl Visit {
 
     /// The second circuit carries bytes both ways, memory has kept its bound, and returns to 0.
     #[track_caller]
-    pub fn finish(mut self, memory_bytes_max: usize) {
+    pub(crate) fn finish(mut self, memory_bytes_max: usize) {
         self.assert_open();
         let peak = self.network.memory_bytes_peak;
         assert!(peak <= memory_bytes_max, "{peak} bytes");
@@ -97,7 +97,12 @@ impl Visit {
 }
 
 /// A stream that has not been used carries so many random bytes down, and then up.
-pub fn assert_carries(network: &mut Network, (path, id): (usize, u16), key: StreamKey, n: usize) {
+pub(crate) fn assert_carries(
+    network: &mut Network,
+    (path, id): (usize, u16),
+    key: StreamKey,
+    n: usize,
+) {
     let (down, up) = (network.random_bytes(n), network.random_bytes(n));
     assert_eq!(network.write(key, &down), n);
     let stream = network.client(path).stream(id);

@@ -91,20 +91,20 @@ const BOUNDS: [CrowdBound; 6] = [
 ];
 
 /// Returns each bound's name and value.
-pub fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 6] {
+pub(crate) fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 6] {
     BOUNDS.map(|bound| (bound.name, bound.worst(samples)))
 }
 
 /// Returns the worst value of the bound `name` among the loads that are not void. A void load can
 /// only make that worse.
-pub fn worst_valid(name: &str, samples: &[Sample]) -> Option<f64> {
+pub(crate) fn worst_valid(name: &str, samples: &[Sample]) -> Option<f64> {
     let bound = BOUNDS.iter().find(|bound| bound.name == name)?;
     let of = |case: &String| median(samples, case, CrowdSubject::Ours, bound.figure);
     bound.cases_in(samples).iter().filter_map(of).reduce(bound.worse)
 }
 
 /// Returns whether the run had none of the cases and loads of the bound `name` for RustBalance.
-pub fn is_left_out(name: &str, samples: &[Sample]) -> bool {
+pub(crate) fn is_left_out(name: &str, samples: &[Sample]) -> bool {
     BOUNDS.iter().any(|bound| bound.name == name && bound.cases_in(samples).is_empty())
 }
 
@@ -112,7 +112,7 @@ pub fn is_left_out(name: &str, samples: &[Sample]) -> bool {
 ///
 /// # Errors
 /// When the picture cannot be written.
-pub fn report(dir: &Path, samples: &[Sample]) -> Result<String> {
+pub(crate) fn report(dir: &Path, samples: &[Sample]) -> Result<String> {
     let mut rows = String::new();
     for case in CrowdCase::value_variants() {
         for load in LOADS {

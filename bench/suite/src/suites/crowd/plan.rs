@@ -12,24 +12,24 @@ use crate::site::SMOKE_PATIENCE;
 use crate::subject::OTHER;
 
 /// The offered loads, as multiples of the capacity, in the order in which a trial has them.
-pub const LOADS: [f64; 4] = [WITH_ROOM, 1.2, CROWDS[0], CROWDS[1]];
+pub(crate) const LOADS: [f64; 4] = [WITH_ROOM, 1.2, CROWDS[0], CROWDS[1]];
 /// The load that the limit can carry.
-pub const WITH_ROOM: f64 = 0.7;
+pub(crate) const WITH_ROOM: f64 = 0.7;
 /// The loads that have small pages among them, and a recovery after them.
-pub const CROWDS: [f64; 2] = [2.0, 4.0];
+pub(crate) const CROWDS: [f64; 2] = [2.0, 4.0];
 /// The load after a crowd.
-pub const AFTERWARDS: f64 = 0.5;
+pub(crate) const AFTERWARDS: f64 = 0.5;
 
 /// The size of a page.
-pub const PAGE_BYTES: usize = 300_000;
+pub(crate) const PAGE_BYTES: usize = 300_000;
 /// The size of an occasional small page.
-pub const SMALL_BYTES: usize = 50_000;
+pub(crate) const SMALL_BYTES: usize = 50_000;
 /// The equal objects of which a browser's page consists.
-pub const OBJECTS: usize = 10;
+pub(crate) const OBJECTS: usize = 10;
 /// The rate of the limited guard in [`CrowdCase::OneGuard`].
 const SMALL_GUARD_BYTES_PER_SECOND: u32 = 80_000;
 /// The largest packet of a service's machine, as on Ethernet.
-pub const PACKET_BYTES: u32 = 1500;
+pub(crate) const PACKET_BYTES: u32 = 1500;
 
 /// The headers of IPv4 and of TCP with timestamps.
 const HEADER_BYTES: u32 = 52;
@@ -41,7 +41,7 @@ const CELL_DATA_BYTES: usize = 498;
 /// The limit, and the visitors who meet it. Cases begin in this order: with two at a time, the
 /// largest crowds of `Uplink` and of `Guards` then do not need the CPUs together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum CrowdCase {
+pub(crate) enum CrowdCase {
     /// The machine's uplink is the limit
     Uplink,
     /// As uplink, with pages of ten objects; by default only at the loads 0.7 and 2
@@ -54,7 +54,7 @@ pub enum CrowdCase {
 
 /// A program under test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum CrowdSubject {
+pub(crate) enum CrowdSubject {
     /// RustBalance
     Ours,
     /// C tor
@@ -65,7 +65,7 @@ pub enum CrowdSubject {
 
 /// The times of a trial.
 #[derive(Clone, Copy, Debug)]
-pub struct Timing {
+pub(crate) struct Timing {
     /// The beginning of each load, which does not count.
     pub settling: Duration,
     /// The rest of each load.
@@ -78,7 +78,7 @@ pub struct Timing {
 
 /// One subject in one case.
 #[derive(Clone, Debug)]
-pub struct CrowdPlan {
+pub(crate) struct CrowdPlan {
     /// The case.
     pub case: CrowdCase,
     /// The subject.
@@ -95,7 +95,7 @@ pub struct CrowdPlan {
 
 impl CrowdCase {
     /// Returns its name in reports.
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             CrowdCase::Uplink => "a limited uplink",
             CrowdCase::Guards => "two limited guards",
@@ -105,17 +105,17 @@ impl CrowdCase {
     }
 
     /// Returns the case of the samples of one load.
-    pub fn name_at(self, load: f64) -> String {
+    pub(crate) fn name_at(self, load: f64) -> String {
         format!("{}, {load} times", self.name())
     }
 
     /// Returns whether a guard is the limit.
-    pub fn limits_guards(self) -> bool {
+    pub(crate) fn limits_guards(self) -> bool {
         matches!(self, CrowdCase::Guards | CrowdCase::OneGuard)
     }
 
     /// Returns its loads in a run whose arguments have `named` some, or none.
-    pub fn loads(self, level: Level, named: &[f64]) -> Vec<f64> {
+    pub(crate) fn loads(self, level: Level, named: &[f64]) -> Vec<f64> {
         match (self, level) {
             (CrowdCase::OneGuard, _) => vec![WITH_ROOM],
             (_, Level::Smoke) => chosen(&LOADS, named, &CROWDS[..1]),
@@ -127,7 +127,7 @@ impl CrowdCase {
 
 impl CrowdSubject {
     /// Returns its name in reports.
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             CrowdSubject::Ours => "RustBalance",
             CrowdSubject::CTor => C_TOR,
@@ -138,7 +138,7 @@ impl CrowdSubject {
 
 impl Timing {
     /// Returns the times of a level.
-    pub fn of(level: Level) -> Timing {
+    pub(crate) fn of(level: Level) -> Timing {
         let seconds = |smoke, quick, full| Duration::from_secs(level.pick(smoke, quick, full));
         Timing {
             settling: seconds(0, 60, 60),
@@ -149,13 +149,13 @@ impl Timing {
     }
 
     /// Returns the time of the load at place `step`, since the trial's beginning.
-    pub fn span(self, step: usize) -> Range<Duration> {
+    pub(crate) fn span(self, step: usize) -> Range<Duration> {
         let length = self.settling + self.counted;
         length * step as u32..length * (step as u32 + 1)
     }
 
     /// Returns the part of that time which counts.
-    pub fn counted_span(self, step: usize) -> Range<Duration> {
+    pub(crate) fn counted_span(self, step: usize) -> Range<Duration> {
         let span = self.span(step);
         span.start + self.settling..span.end
     }
@@ -163,12 +163,12 @@ impl Timing {
 
 impl CrowdPlan {
     /// Returns whether a load of this trial has small pages among it, and a recovery if it is last.
-    pub fn is_crowd(&self, load: f64) -> bool {
+    pub(crate) fn is_crowd(&self, load: f64) -> bool {
         self.case != CrowdCase::Browsers && CROWDS.contains(&load)
     }
 
     /// Returns the rate of the uplink, or of the limited guards together.
-    pub fn limit_bytes_per_second(&self) -> u32 {
+    pub(crate) fn limit_bytes_per_second(&self) -> u32 {
         if self.case == CrowdCase::OneGuard {
             SMALL_GUARD_BYTES_PER_SECOND
         } else {
@@ -177,12 +177,12 @@ impl CrowdPlan {
     }
 
     /// Returns the pages a second at the load 1.
-    pub fn capacity(&self) -> f64 {
+    pub(crate) fn capacity(&self) -> f64 {
         f64::from(self.bytes_per_second) / self.page_cost()
     }
 
     /// Returns the pages that fit into the counted time, beside so many small ones.
-    pub fn pages_that_fit(&self, small_pages: usize) -> f64 {
+    pub(crate) fn pages_that_fit(&self, small_pages: usize) -> f64 {
         let bytes = f64::from(self.bytes_per_second) * self.timing.counted.as_secs_f64();
         (bytes - small_pages as f64 * self.cost(SMALL_BYTES)) / self.page_cost()
     }

@@ -21,11 +21,11 @@ use crate::suites::rough::subject::start_configured;
 use crate::suites::steady::production::{BACKENDS, recipe};
 
 /// A page in one piece.
-pub const PAGE: SiteFile = SiteFile { path: "/page", bytes: PAGE_BYTES };
+pub(crate) const PAGE: SiteFile = SiteFile { path: "/page", bytes: PAGE_BYTES };
 /// An occasional small page.
-pub const SMALL_PAGE: SiteFile = SiteFile { path: "/small", bytes: SMALL_BYTES };
+pub(crate) const SMALL_PAGE: SiteFile = SiteFile { path: "/small", bytes: SMALL_BYTES };
 /// Each part of a browser's page.
-pub const OBJECT: SiteFile = SiteFile { path: "/object", bytes: PAGE_BYTES / OBJECTS };
+pub(crate) const OBJECT: SiteFile = SiteFile { path: "/object", bytes: PAGE_BYTES / OBJECTS };
 /// The answer to the health check of the manual's configuration.
 const HEALTH: SiteFile = SiteFile { path: "/healthz", bytes: 2 };
 
@@ -36,7 +36,7 @@ const START_SECONDS_MAX: u64 = 240;
 
 /// A file of the web site.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SiteFile {
+pub(crate) struct SiteFile {
     /// Its path in a request.
     pub path: &'static str,
     /// Its size.
@@ -44,7 +44,7 @@ pub struct SiteFile {
 }
 
 /// A running service, which ends with this.
-pub struct CrowdService<'a> {
+pub(crate) struct CrowdService<'a> {
     /// Its trial.
     pub plan: &'a CrowdPlan,
     /// Its address, with `.onion`.
@@ -71,7 +71,7 @@ pub struct CrowdService<'a> {
 
 /// The bytes that have left a service's machine.
 #[derive(Clone, Copy, Debug)]
-pub struct SentBytes {
+pub(crate) struct SentBytes {
     /// To the first guard, which is the limited one in [`CrowdCase::OneGuard`].
     pub first_guard: usize,
     /// To both guards.
@@ -82,14 +82,14 @@ pub struct SentBytes {
 
 impl SiteFile {
     /// Returns its bytes. Their period of 251 shows a cell that is lost or out of order.
-    pub fn content(self) -> Vec<u8> {
+    pub(crate) fn content(self) -> Vec<u8> {
         (0..251).cycle().take(self.bytes).collect()
     }
 }
 
 impl<'a> CrowdService<'a> {
     /// Starts the service and its clients, and waits until each of those has had an answer.
-    pub fn start(
+    pub(crate) fn start(
         rough: &'a Rough,
         plan: &'a CrowdPlan,
         inputs: Inputs<'a>,
@@ -146,7 +146,7 @@ impl<'a> CrowdService<'a> {
     }
 
     /// Returns the bytes that the service has sent so far.
-    pub fn sent_bytes(&self) -> SentBytes {
+    pub(crate) fn sent_bytes(&self) -> SentBytes {
         let to = |relays: &[RoughRelay]| {
             relays.iter().map(|relay| self.machine.bytes_sent_to(relay)).sum()
         };
@@ -159,7 +159,7 @@ impl<'a> CrowdService<'a> {
 
     /// Returns the bytes that have counted against the limit so far. A guard counts all that it
     /// reads, also the cells for the service.
-    pub fn limited_bytes(&self) -> Result<usize> {
+    pub(crate) fn limited_bytes(&self) -> Result<usize> {
         let read = |guard: &RoughRelay| -> Result<usize> {
             let lines = guard.control()?.command("GETINFO traffic/read")?;
             let (_, bytes) = lines[0].split_once('=').context("tor names no traffic")?;
@@ -173,7 +173,7 @@ impl<'a> CrowdService<'a> {
     }
 
     /// Returns RustBalance's status; `None` for C tor, or if the process does not answer.
-    pub fn status(&self) -> Option<Value> {
+    pub(crate) fn status(&self) -> Option<Value> {
         let (binary, config) = self.rustbalance.as_ref()?;
         inside::status(binary, config).ok()
     }

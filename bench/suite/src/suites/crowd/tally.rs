@@ -15,7 +15,7 @@ const RECOVERY_VISITORS: usize = 20;
 
 /// One visitor's attempt to get a page. Times count from the trial's beginning.
 #[derive(Clone, Copy, Debug)]
-pub struct Attempt {
+pub(crate) struct Attempt {
     /// Whether it asked for an occasional small page.
     pub is_small: bool,
     /// Its place among the visitors of its load, from 0.
@@ -32,14 +32,14 @@ pub struct Attempt {
 
 impl Attempt {
     /// Returns whether the whole page arrived in time.
-    pub fn is_served(&self) -> bool {
+    pub(crate) fn is_served(&self) -> bool {
         self.outcome.is_ok()
     }
 }
 
 /// Returns the figures of the load at place `step`. A visit counts where it ends, so that no page
 /// counts which had the link to itself after the crowd.
-pub fn count(plan: &CrowdPlan, step: usize, attempts: &[Attempt]) -> Values {
+pub(crate) fn count(plan: &CrowdPlan, step: usize, attempts: &[Attempt]) -> Values {
     let span = plan.timing.counted_span(step);
     let counted = attempts.iter().filter(|attempt| span.contains(&attempt.ended));
     let (small, pages): (Vec<Attempt>, Vec<Attempt>) = counted.partition(|one| one.is_small);
@@ -61,7 +61,7 @@ pub fn count(plan: &CrowdPlan, step: usize, attempts: &[Attempt]) -> Values {
 
 /// Returns the time from `crowd_end` until the first served visitor from whom on 95 % are served,
 /// of at least [`RECOVERY_VISITORS`]. `attempts` are in the order of their beginning.
-pub fn recovery(attempts: &[Attempt], crowd_end: Duration) -> Option<Duration> {
+pub(crate) fn recovery(attempts: &[Attempt], crowd_end: Duration) -> Option<Duration> {
     let later = decided_after(attempts, crowd_end);
     let is_good = |rest: &&[Attempt]| {
         rest.len() >= RECOVERY_VISITORS
@@ -74,7 +74,7 @@ pub fn recovery(attempts: &[Attempt], crowd_end: Duration) -> Option<Duration> {
 
 /// Returns the figures of the time after a crowd. Without a recovery, its time is the latest at
 /// which one could have been seen.
-pub fn recovery_figures(attempts: &[Attempt], crowd_end: Duration) -> Values {
+pub(crate) fn recovery_figures(attempts: &[Attempt], crowd_end: Duration) -> Values {
     let later = decided_after(attempts, crowd_end);
     let found = recovery(attempts, crowd_end);
     let latest = later.iter().rev().nth(RECOVERY_VISITORS - 1).map(|one| one.begun - crowd_end);
@@ -85,12 +85,12 @@ pub fn recovery_figures(attempts: &[Attempt], crowd_end: Duration) -> Values {
 }
 
 /// Returns whether RustBalance's status calls a link full. That of an older build never does.
-pub fn has_full_link(status: &Value) -> bool {
+pub(crate) fn has_full_link(status: &Value) -> bool {
     status["full_links"].as_u64().is_some_and(|count| count > 0)
 }
 
 /// Returns a line for each visit.
-pub fn list(attempts: &[Attempt]) -> String {
+pub(crate) fn list(attempts: &[Attempt]) -> String {
     let mut text = "begun_s ended_s kind bytes outcome\n".to_owned();
     for Attempt { is_small, begun, ended, bytes, outcome, .. } in attempts {
         let [begun, ended] = [begun, ended].map(Duration::as_secs_f64);

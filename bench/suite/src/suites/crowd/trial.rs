@@ -70,7 +70,7 @@ struct Counters {
 ///
 /// # Errors
 /// When visitors cannot be sent, a page has a wrong byte, or a smoke run gets no page.
-pub fn run(service: &CrowdService<'_>, level: Level) -> Result<Vec<Values>> {
+pub(crate) fn run(service: &CrowdService<'_>, level: Level) -> Result<Vec<Values>> {
     let plan = service.plan;
     let trial = &CrowdTrial { service, begun: Instant::now(), attempts: Mutex::default() };
     let all_arrivals = trial.arrivals();

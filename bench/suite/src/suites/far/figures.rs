@@ -33,7 +33,7 @@ const ROWS: [(&str, &str, &str); 8] = [
 ];
 
 /// Returns each bound's name and value.
-pub fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 6] {
+pub(crate) fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 6] {
     let [at_rest, busy, _, together, second, _, download, full_link] = ROWS.map(|row| {
         let [default, _, c_tor, _] = seconds(samples, row);
         Some(default? / c_tor?)
@@ -49,7 +49,7 @@ pub fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 6] {
 }
 
 /// Returns the table for the report's first page; empty without a run.
-pub fn report(samples: &[Sample]) -> String {
+pub(crate) fn report(samples: &[Sample]) -> String {
     if !samples.iter().any(|one| one.suite == NAME) {
         return String::new();
     }

@@ -23,7 +23,7 @@ pub(super) const LARGE_FILE: &str = "/large";
 pub(super) const ENDLESS: &str = "/endless";
 
 /// Builds after which C tor has learnt its timeout. Its default of 100 would triple a draw's time.
-pub const C_TOR_BUILDS_MIN: u32 = 30;
+pub(crate) const C_TOR_BUILDS_MIN: u32 = 30;
 
 /// What a service runs.
 #[derive(Clone)]
@@ -177,7 +177,7 @@ impl Stage {
 }
 
 /// Calls `job` for each item, in a thread each, and returns the results in order.
-pub fn side_by_side<'a, I: Sync, T: Send>(
+pub(crate) fn side_by_side<'a, I: Sync, T: Send>(
     items: &'a [I],
     job: impl Fn(&'a I) -> T + Sync,
 ) -> Vec<T> {

@@ -13,30 +13,30 @@ use crate::suites::steady::case::Program;
 use crate::suites::steady::figures::{LATE, LOST, SERVED, WRONG};
 
 /// The case of the whole run.
-pub const WHOLE: &str = "the whole run";
+pub(crate) const WHOLE: &str = "the whole run";
 /// The case of the slices, whose rounds are their numbers.
-pub const SLICE: &str = "each 10 s";
+pub(crate) const SLICE: &str = "each 10 s";
 /// The length of a slice.
-pub const SLICE_SECONDS: u64 = 10;
+pub(crate) const SLICE_SECONDS: u64 = 10;
 
 /// Clients that were served over a slow circuit.
-pub const SLOW: &str = "on_a_slow_circuit";
+pub(crate) const SLOW: &str = "on_a_slow_circuit";
 /// The median time to a page.
-pub const PAGE: &str = "seconds_to_page_p50";
+pub(crate) const PAGE: &str = "seconds_to_page_p50";
 /// The time from a fault's end to full service.
-pub const RECOVERY: &str = "seconds_to_full_service";
+pub(crate) const RECOVERY: &str = "seconds_to_full_service";
 /// The most links that one guard held from the subject's address.
-pub const LINKS: &str = "links_at_a_guard";
+pub(crate) const LINKS: &str = "links_at_a_guard";
 /// Guards that have marked the address so far.
-pub const MARKED: &str = "guards_that_marked";
+pub(crate) const MARKED: &str = "guards_that_marked";
 /// Relays that the subject has dialled so far.
-pub const DIALLED: &str = "relays_dialled";
+pub(crate) const DIALLED: &str = "relays_dialled";
 /// Seconds without service in which the subject said that it was ready.
-pub const READY_UNSERVED: &str = "seconds_ready_without_service";
+pub(crate) const READY_UNSERVED: &str = "seconds_ready_without_service";
 /// 1 for a slice in which a step's fault lasts, else 0.
-pub const FAULT: &str = "fault";
+pub(crate) const FAULT: &str = "fault";
 /// Actions of the weather that have failed.
-pub const FAILED_ACTIONS: &str = "failed_actions";
+pub(crate) const FAILED_ACTIONS: &str = "failed_actions";
 
 /// The columns of the report.
 const COLUMNS: [(&str, &str); 9] = [
@@ -54,7 +54,7 @@ const COLUMNS: [(&str, &str); 9] = [
 const PROGRAMS: [Program; 2] = [Program::RustBalance, Program::CTor];
 
 /// Returns each bound's name and value; `None` where the run lacks a subject for the bound.
-pub fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 4] {
+pub(crate) fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 4] {
     let of = |program, figure| select(samples, program, WHOLE).next()?.values.get(figure).copied();
     let ours = |figure| of(Program::RustBalance, figure);
     // A slice in which a client process of either subject was stuck counts for neither.
@@ -76,7 +76,7 @@ pub fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 4] {
 ///
 /// # Errors
 /// When the picture cannot be written.
-pub fn report(dir: &Path, samples: &[Sample]) -> Result<String> {
+pub(crate) fn report(dir: &Path, samples: &[Sample]) -> Result<String> {
     let is_period = |sample: &&Sample| sample.suite == NAME && sample.case != SLICE;
     let mut periods: Vec<&Sample> = samples.iter().filter(is_period).collect();
     if periods.is_empty() {

@@ -8,7 +8,7 @@ use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand::{RngExt as _, SeedableRng as _};
 
 /// The length of a schedule that has each step once.
-pub const MINUTES: u64 = 40;
+pub(crate) const MINUTES: u64 = 40;
 /// Seconds before the first step.
 const WARM_UP: u64 = 60;
 /// Seconds after a fault of relays.
@@ -24,7 +24,7 @@ const MARGIN: u64 = 15;
 
 /// A relay of the services.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Target {
+pub(crate) enum Target {
     /// One of the two guards.
     Guard(usize),
     /// One of the twelve vanguards.
@@ -33,7 +33,7 @@ pub enum Target {
 
 /// A fault with a beginning and an end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fault {
+pub(crate) enum Fault {
     /// Both guards refuse 5 % of CREATEs, and all vanguards 6 %.
     BadDay,
     /// The first relay refuses half of its CREATEs, and the second cannot extend circuits.
@@ -46,7 +46,7 @@ pub enum Fault {
 
 /// A fault in a schedule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Step {
+pub(crate) struct Step {
     /// The fault.
     pub fault: Fault,
     /// The second of its beginning.
@@ -57,7 +57,7 @@ pub struct Step {
 
 impl Step {
     /// Returns its name in results.
-    pub fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         let name = match self.fault {
             Fault::BadDay => "relays refuse 5 to 6 %",
             Fault::Overload(..) => "half refused, no extends",
@@ -69,14 +69,14 @@ impl Step {
     }
 
     /// Returns the second of its end.
-    pub fn end(&self) -> u64 {
+    pub(crate) fn end(&self) -> u64 {
         self.at + self.seconds
     }
 }
 
 /// Something that relays do all the time, beside the steps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Change {
+pub(crate) enum Change {
     /// The relay restarts.
     Restart,
     /// The relay gets a new onion key.
@@ -89,7 +89,7 @@ pub enum Change {
 
 /// The weather of a run.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Schedule {
+pub(crate) struct Schedule {
     /// Its length.
     pub seconds: u64,
     /// A vanguard of each layer that is slow all the time.
@@ -102,7 +102,7 @@ pub struct Schedule {
 
 impl Schedule {
     /// Draws passes of all steps, and takes each step that fits into `seconds` with its pause.
-    pub fn seeded(seed: u64, seconds: u64) -> Schedule {
+    pub(crate) fn seeded(seed: u64, seconds: u64) -> Schedule {
         let mut rng = StdRng::seed_from_u64(seed);
         let mut second_hops: Vec<Target> = (0..4).map(Target::Vanguard).collect();
         let mut third_hops: Vec<Target> = (4..12).map(Target::Vanguard).collect();

@@ -24,7 +24,7 @@ const START_SECONDS_MAX: u64 = 240;
 const READINESS_INTERVAL: Duration = Duration::from_secs(3);
 
 /// A running service.
-pub struct Subject {
+pub(crate) struct Subject {
     /// The program.
     pub program: Program,
     /// Its machine.
@@ -58,7 +58,7 @@ enum Process {
 
 impl Subject {
     /// Starts a program with its defaults, and its clients. RustBalance's log goes to `logs`.
-    pub fn start(
+    pub(crate) fn start(
         rough: &Rough,
         program: Program,
         binary: &Path,
@@ -88,7 +88,7 @@ impl Subject {
     }
 
     /// Waits until each client has had a page.
-    pub fn wait_until_served(&self) -> Result<()> {
+    pub(crate) fn wait_until_served(&self) -> Result<()> {
         let what = format!("a first page of {}", self.program.name());
         let served =
             |client| wait_until(&what, START_SECONDS_MAX, || fetch_page(client, &self.onion).ok());
@@ -96,7 +96,7 @@ impl Subject {
     }
 
     /// Asks the service again and again whether it is ready, until `end`.
-    pub fn poll_readiness(&self, end: Instant) {
+    pub(crate) fn poll_readiness(&self, end: Instant) {
         while Instant::now() < end {
             let answer = (Instant::now(), self.is_ready().unwrap_or(false));
             self.answers.lock().unwrap_or_else(PoisonError::into_inner).push(answer);
@@ -105,7 +105,7 @@ impl Subject {
     }
 
     /// Returns the service's last answer before `time`.
-    pub fn was_ready(&self, time: Instant) -> bool {
+    pub(crate) fn was_ready(&self, time: Instant) -> bool {
         let answers = self.answers.lock().unwrap_or_else(PoisonError::into_inner);
         answers[..answers.partition_point(|(at, _)| *at <= time)].last().is_some_and(|last| last.1)
     }
@@ -124,7 +124,7 @@ impl Subject {
 
 /// Starts RustBalance with further `tables`, and the directory `state` of its machine. Returns its
 /// configuration file and its address once it is ready.
-pub fn start_ours(
+pub(crate) fn start_ours(
     machine: &Machine,
     binary: &Path,
     backend: &str,
@@ -139,7 +139,7 @@ pub fn start_ours(
 }
 
 /// As [`start_ours`], with this `text` as the configuration and a log at `path`.
-pub fn start_configured(
+pub(crate) fn start_configured(
     machine: &Machine,
     binary: &Path,
     text: &str,

@@ -26,7 +26,7 @@ const FULL_SERVICE: Duration = Duration::from_secs(10);
 const NO_SERVICE: Duration = Duration::from_secs(5);
 
 /// The observation of one subject.
-pub struct Watch<'a> {
+pub(crate) struct Watch<'a> {
     /// The network.
     rough: &'a Rough,
     /// The subject.
@@ -61,7 +61,7 @@ struct Poll {
 
 impl<'a> Watch<'a> {
     /// Begins the load.
-    pub fn begin(
+    pub(crate) fn begin(
         rough: &'a Rough,
         subject: &'a Subject,
         schedule: &'a Schedule,
@@ -89,7 +89,7 @@ impl<'a> Watch<'a> {
     }
 
     /// Polls the guards, and returns the samples that have become complete.
-    pub fn poll(&mut self, now: Instant) -> Vec<Sample> {
+    pub(crate) fn poll(&mut self, now: Instant) -> Vec<Sample> {
         let machine = &self.subject.machine;
         let guards = || self.rough.all_guards();
         let mut dialled: BTreeSet<String> = machine.dialled();
@@ -105,7 +105,7 @@ impl<'a> Watch<'a> {
     }
 
     /// Waits for the last clients, and returns the remaining samples and that of the whole run.
-    pub fn finish(mut self, failed_actions: usize) -> Vec<Sample> {
+    pub(crate) fn finish(mut self, failed_actions: usize) -> Vec<Sample> {
         self.traffic.clients.extend(self.load.take().into_iter().flat_map(OpenLoop::finish));
         let mut samples = self.samples(|_| true);
         let mut values = self.figures(&[0], 0);

@@ -24,7 +24,7 @@ const USUAL: Refusals = Refusals { guard: 5, vanguard: 20 };
 const BAD_DAY: Refusals = Refusals { guard: 50, vanguard: 60 };
 
 /// A schedule under way.
-pub struct Weather<'a> {
+pub(crate) struct Weather<'a> {
     /// The network.
     rough: &'a Rough,
     /// The services, whose uplinks drop packets.
@@ -39,7 +39,7 @@ pub struct Weather<'a> {
 
 impl<'a> Weather<'a> {
     /// Begins the faults that last for the whole run.
-    pub fn begin(
+    pub(crate) fn begin(
         rough: &'a Rough,
         subjects: &'a [Subject],
         schedule: &'a Schedule,
@@ -53,7 +53,7 @@ impl<'a> Weather<'a> {
     }
 
     /// Begins and ends each step at its time.
-    pub fn take_steps(&self) {
+    pub(crate) fn take_steps(&self) {
         for step in &self.schedule.steps {
             for (at, is_on) in [(step.at, true), (step.end(), false)] {
                 self.clock.sleep_until(at);
@@ -64,7 +64,7 @@ impl<'a> Weather<'a> {
     }
 
     /// Applies each change at its time.
-    pub fn change_relays(&self) {
+    pub(crate) fn change_relays(&self) {
         for (at, change, target) in &self.schedule.changes {
             self.clock.sleep_until(*at);
             let relay = self.relay(*target);
@@ -79,7 +79,7 @@ impl<'a> Weather<'a> {
     }
 
     /// Returns the number of actions that have failed.
-    pub fn failures(&self) -> usize {
+    pub(crate) fn failures(&self) -> usize {
         self.failures.load(Ordering::Relaxed)
     }
 

@@ -6,7 +6,7 @@ use super::{CORES_IN_USE, Layout, Load, NAME, case_name, subject_name};
 use crate::sample::{Sample, summary};
 
 /// Returns each bound's name and value.
-pub fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 3] {
+pub(crate) fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 3] {
     let in_use = |layout, load| median(samples, layout, load, 16, CORES_IN_USE);
     [
         ("scale.single-onion", in_use(Layout::SingleOnion, Load::Bytes)),
@@ -16,13 +16,13 @@ pub fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 3] {
 }
 
 /// Whether `--instances` has named other numbers than 16, which the bounds are about.
-pub fn is_left_out(samples: &[Sample]) -> bool {
+pub(crate) fn is_left_out(samples: &[Sample]) -> bool {
     let mut of_suite = samples.iter().filter(|sample| sample.suite == NAME).peekable();
     of_suite.peek().is_some() && of_suite.all(|sample| sample.subject != subject_name(16))
 }
 
 /// Returns the table for the report's first page; empty without a run.
-pub fn report(samples: &[Sample]) -> String {
+pub(crate) fn report(samples: &[Sample]) -> String {
     let of_suite = samples.iter().filter(|one| one.suite == NAME);
     let mut counts = Vec::from_iter(
         of_suite.filter_map(|one| one.subject.split(' ').next()?.parse::<usize>().ok()),

@@ -14,10 +14,10 @@ use super::schedule::Event;
 use crate::subject::SINGLE_ONION_TORRC;
 
 /// The events that C tor has.
-pub const EVENTS: [Event; 4] = [Event::Reload, Event::Restart, Event::Kill, Event::Stall];
+pub(crate) const EVENTS: [Event; 4] = [Event::Reload, Event::Restart, Event::Kill, Event::Stall];
 
 /// The running daemons.
-pub struct Daemons<'a> {
+pub(crate) struct Daemons<'a> {
     /// The service's address.
     onion: String,
     /// Each daemon with its machine.
@@ -28,7 +28,11 @@ pub struct Daemons<'a> {
 
 impl<'a> Daemons<'a> {
     /// Starts a daemon on each machine.
-    pub fn start(lab: &Lab, machines: &'a [Machine], plan: &Plan<'_>) -> Result<Daemons<'a>> {
+    pub(crate) fn start(
+        lab: &Lab,
+        machines: &'a [Machine],
+        plan: &Plan<'_>,
+    ) -> Result<Daemons<'a>> {
         let mut spec = OnionServiceSpec::instance(vec![(PORT, lab.pattern_backend()?)]);
         if plan.program == Program::CTor {
             spec.vanguards_lite = plan.case.variant().topology != Topology::SingleOnion;

@@ -7,7 +7,7 @@ use crate::bench::C_TOR;
 
 /// A program that is measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Program {
+pub(crate) enum Program {
     /// The binary of `--rustbalance`.
     RustBalance,
     /// One C tor daemon.
@@ -18,7 +18,7 @@ pub enum Program {
 
 impl Program {
     /// Returns its name as a subject.
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Program::RustBalance => "RustBalance",
             Program::CTor => C_TOR,
@@ -29,7 +29,7 @@ impl Program {
 
 /// How the service is deployed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Topology {
+pub(crate) enum Topology {
     /// One anonymous node.
     #[default]
     OneNode,
@@ -41,7 +41,7 @@ pub enum Topology {
 
 /// A topology with its protections.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Variant {
+pub(crate) struct Variant {
     /// How the service is deployed.
     pub topology: Topology,
     /// Whether proof of work is on.
@@ -52,7 +52,7 @@ pub struct Variant {
 
 /// A service, and the events that it goes through.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Case {
+pub(crate) enum Case {
     /// An upgrade of one node.
     Upgrade,
     /// A stop and a start, with one idle stream open.
@@ -67,12 +67,12 @@ pub enum Case {
 
 impl Case {
     /// Returns the cases that run by default.
-    pub fn all() -> Vec<Case> {
+    pub(crate) fn all() -> Vec<Case> {
         Case::possible().filter(|case| case.variant().pow == case.variant().auth).collect()
     }
 
     /// Returns how the service is deployed and protected.
-    pub fn variant(self) -> Variant {
+    pub(crate) fn variant(self) -> Variant {
         match self {
             Case::Scheduled(variant) => variant,
             Case::Upgrade | Case::Restart | Case::Crash | Case::Production => Variant::default(),
@@ -80,7 +80,7 @@ impl Case {
     }
 
     /// Returns the program that is measured after RustBalance. Peers run without protections.
-    pub fn peer(self) -> Option<Program> {
+    pub(crate) fn peer(self) -> Option<Program> {
         let Variant { topology, pow, auth } = self.variant();
         let peer = match topology {
             Topology::OneNode | Topology::SingleOnion => Program::CTor,

@@ -20,19 +20,19 @@ const NEXT_PAGE_SECONDS_MAX: u64 = 120;
 const NEXT_REQUEST_AFTER: Duration = Duration::from_secs(1);
 
 /// The settings that all clients of a trial share.
-pub struct Settings<'a> {
+pub(crate) struct Settings<'a> {
     /// The directory for their logs, if those are kept.
     pub logs: Option<&'a Path>,
 }
 
 impl Settings<'_> {
     /// Starts a client, with the private line `key` if the service is private.
-    pub fn start(&self, lab: &Lab, name: &str, key: Option<&str>) -> Result<Client> {
+    pub(crate) fn start(&self, lab: &Lab, name: &str, key: Option<&str>) -> Result<Client> {
         self.start_with(lab, name, key, "")
     }
 
     /// As [`Settings::start`], with `extra` lines in its torrc.
-    pub fn start_with(
+    pub(crate) fn start_with(
         &self,
         lab: &Lab,
         name: &str,
@@ -55,7 +55,7 @@ impl Settings<'_> {
 }
 
 /// Waits until a client is served with a descriptor that it has just fetched.
-pub fn refresh(client: &Client, onion: &str) -> Result<()> {
+pub(crate) fn refresh(client: &Client, onion: &str) -> Result<()> {
     let begun = Instant::now();
     loop {
         client.control()?.new_identity()?;
@@ -69,7 +69,7 @@ pub fn refresh(client: &Client, onion: &str) -> Result<()> {
 }
 
 /// Measures the time from a crash, which begins now, to this client's next page.
-pub fn next_page(client: &Client, onion: &str) -> Result<Values> {
+pub(crate) fn next_page(client: &Client, onion: &str) -> Result<Values> {
     let crashed = Instant::now();
     let query = format!("GETINFO hs/client/desc/id/{}", onion.trim_end_matches(".onion"));
     let held = client.control()?.command(&query).context("the client holds no descriptor")?;

@@ -11,12 +11,12 @@ use rustbalance_lab::{Far, Lab, Latency, wait_until};
 use super::schedule::Event;
 
 /// Between a machine and the relays.
-pub const LATENCY: Latency = Latency::ms(75, 0);
+pub(crate) const LATENCY: Latency = Latency::ms(75, 0);
 /// An event that waits longer than this for anything has failed.
-pub const WAIT_SECONDS_MAX: u64 = 240;
+pub(crate) const WAIT_SECONDS_MAX: u64 = 240;
 
 /// A network namespace with an address of its own. Its processes end with it.
-pub struct Machine {
+pub(crate) struct Machine {
     /// Starts processes there.
     pub lab: Lab,
     /// Its path to the relays.
@@ -25,13 +25,13 @@ pub struct Machine {
 
 impl Machine {
     /// Makes a machine that is [`LATENCY`] from the relays.
-    pub fn new(lab: &Lab) -> Result<Machine> {
+    pub(crate) fn new(lab: &Lab) -> Result<Machine> {
         lab.far(LATENCY).map(|(lab, far)| Machine { lab, far })
     }
 }
 
 /// A running service, with one node on each machine.
-pub trait Deployment {
+pub(crate) trait Deployment {
     /// Returns its address, with `.onion`.
     fn onion(&self) -> &str;
 
@@ -41,12 +41,12 @@ pub trait Deployment {
 }
 
 /// Sends a signal to a process.
-pub fn signal(pid: u32, signal: Signal) -> Result<()> {
+pub(crate) fn signal(pid: u32, signal: Signal) -> Result<()> {
     Ok(kill(Pid::from_raw(pid.try_into()?), signal)?)
 }
 
 /// Waits until a process has ended, with all its threads: only then are its files closed.
-pub fn wait_for_end(pid: u32) -> Result<()> {
+pub(crate) fn wait_for_end(pid: u32) -> Result<()> {
     let threads = || std::fs::read_dir(format!("/proc/{pid}/task")).map_or(0, Iterator::count);
     let is_over = || (has_ended(pid) && threads() <= 1).then_some(());
     wait_until("the process ends", WAIT_SECONDS_MAX, is_over)

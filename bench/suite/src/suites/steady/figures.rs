@@ -14,32 +14,32 @@ use crate::plot;
 use crate::sample::{Sample, Summary};
 
 /// New clients that had their page within 5 s.
-pub const SERVED: &str = "served";
+pub(crate) const SERVED: &str = "served";
 /// New clients that had their page later.
-pub const LATE: &str = "late";
+pub(crate) const LATE: &str = "late";
 /// New clients without a page.
-pub const LOST: &str = "lost";
+pub(crate) const LOST: &str = "lost";
 /// The longest time in which no new client got a page.
-pub const GAP: &str = "seconds_without_service";
+pub(crate) const GAP: &str = "seconds_without_service";
 /// The time until the program reported the event's success.
-pub const SECONDS: &str = "seconds";
+pub(crate) const SECONDS: &str = "seconds";
 /// Downloads that broke off.
-pub const DOWNLOADS_CUT: &str = "downloads_cut";
+pub(crate) const DOWNLOADS_CUT: &str = "downloads_cut";
 /// Answers with a wrong byte.
-pub const WRONG: &str = "wrong_answers";
+pub(crate) const WRONG: &str = "wrong_answers";
 /// Relays that a node dialled for the first time.
-pub const GUARDS_ADDED: &str = "guards_added";
+pub(crate) const GUARDS_ADDED: &str = "guards_added";
 /// Pages that the removed client got.
-pub const REMOVED_SERVED: &str = "removed_client_served";
+pub(crate) const REMOVED_SERVED: &str = "removed_client_served";
 /// The time from a crash to the far client's next page.
-pub const NEXT_PAGE: &str = "seconds_to_next_page";
+pub(crate) const NEXT_PAGE: &str = "seconds_to_next_page";
 /// 1 if that client was not served with the descriptor that it held, else 0.
-pub const REFETCHED: &str = "descriptor_failed";
+pub(crate) const REFETCHED: &str = "descriptor_failed";
 
 /// New visitors in a period of `production`, where the other figures count pages.
-pub const VISITORS: &str = "new_visitors";
+pub(crate) const VISITORS: &str = "new_visitors";
 /// The event of `production` in which one circuit opens a thousand streams.
-pub const GREEDY_EVENT: &str = "greedy circuit";
+pub(crate) const GREEDY_EVENT: &str = "greedy circuit";
 
 /// Some periods of one program.
 struct Selection<'a>(Vec<&'a Sample>);
@@ -93,7 +93,7 @@ impl<'a> Selection<'a> {
 }
 
 /// Returns each bound's name and value; `None` where the run had no case for the bound.
-pub fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 10] {
+pub(crate) fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 10] {
     let ours = Program::RustBalance;
     let events = |program, wanted| {
         Selection::of(samples, program, |case| case == wanted, |event| event != NO_EVENT)
@@ -144,7 +144,7 @@ fn production_excess(samples: &[Sample]) -> Option<f64> {
 ///
 /// # Errors
 /// When the picture cannot be written.
-pub fn report(dir: &Path, samples: &[Sample]) -> Result<String> {
+pub(crate) fn report(dir: &Path, samples: &[Sample]) -> Result<String> {
     let mut periods: Vec<&Sample> =
         samples.iter().filter(|sample| sample.suite == NAME && sample.void.is_none()).collect();
     if periods.is_empty() {

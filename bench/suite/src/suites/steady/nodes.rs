@@ -23,7 +23,7 @@ use crate::inside;
 use crate::subject::SINGLE_ONION;
 
 /// The authorized client that [`Event::Remove`] removes.
-pub const REMOVED_CLIENT: &str = "removed";
+pub(crate) const REMOVED_CLIENT: &str = "removed";
 /// The setting that reloads add and remove in turn, so that the service is started a second time.
 const RELOADED_SETTING: &str = "streams_per_circuit_max = 1000\n";
 /// A part of the log's line after a reload.
@@ -34,7 +34,7 @@ const READY: &str = "\nready\n";
 const CLUSTER_PORT: u16 = 7400;
 
 /// The running nodes.
-pub struct Nodes<'a> {
+pub(crate) struct Nodes<'a> {
     /// The service's address.
     onion: String,
     /// One for each machine.
@@ -57,7 +57,7 @@ pub(super) struct Node<'a> {
 
 impl<'a> Nodes<'a> {
     /// Starts a node on each machine, with its log in `logs`, and waits until all are ready.
-    pub fn start(
+    pub(crate) fn start(
         lab: &Lab,
         machines: &'a [Machine],
         plan: &Plan<'a>,
@@ -94,7 +94,7 @@ impl<'a> Nodes<'a> {
     }
 
     /// Authorizes a client, and returns its private line.
-    pub fn authorize(&self, name: &str) -> Result<String> {
+    pub(crate) fn authorize(&self, name: &str) -> Result<String> {
         self.nodes[0].command(&["client", "add", name])
     }
 }

@@ -16,7 +16,7 @@ const PAUSE: Duration = Duration::from_secs(25);
 const CRASHES: usize = 3;
 
 /// One program in one case.
-pub struct Plan<'a> {
+pub(crate) struct Plan<'a> {
     /// The case.
     pub case: Case,
     /// The program.
@@ -33,17 +33,17 @@ pub struct Plan<'a> {
 
 impl Plan<'_> {
     /// Returns the number of nodes.
-    pub fn nodes(&self) -> usize {
+    pub(crate) fn nodes(&self) -> usize {
         if self.case.variant().topology == Topology::ThreeNodes { 3 } else { 1 }
     }
 
     /// Returns whether the service has guards and vanguards.
-    pub fn is_anonymous(&self) -> bool {
+    pub(crate) fn is_anonymous(&self) -> bool {
         self.case.variant().topology != Topology::SingleOnion
     }
 
     /// Returns the events that were asked for and that the program has.
-    pub fn events(&self) -> Vec<Event> {
+    pub(crate) fn events(&self) -> Vec<Event> {
         let asked: &[Event] = match self.case {
             Case::Upgrade => &[Event::Upgrade],
             Case::Restart => &[Event::Restart],
@@ -60,14 +60,14 @@ impl Plan<'_> {
     }
 
     /// Returns the time after which no step begins, if there is one.
-    pub fn duration(&self) -> Option<Duration> {
+    pub(crate) fn duration(&self) -> Option<Duration> {
         let repeats =
             matches!(self.case, Case::Scheduled(_)) && self.program == Program::RustBalance;
         self.options.minutes.filter(|_| repeats).map(|minutes| Duration::from_secs(60 * minutes))
     }
 
     /// Returns the steps.
-    pub fn steps(&self) -> Vec<Step> {
+    pub(crate) fn steps(&self) -> Vec<Step> {
         let events = self.events();
         let fixed = |event| Step { event, node: 0, pause: PAUSE };
         match self.case {
@@ -83,7 +83,7 @@ impl Plan<'_> {
     }
 
     /// Returns the streams that are kept open beside the new clients.
-    pub fn streams(&self) -> &'static [Usage] {
+    pub(crate) fn streams(&self) -> &'static [Usage] {
         match self.case {
             Case::Restart => &[Usage::Idle],
             _ => &[Usage::Download, Usage::Download, Usage::Idle, Usage::Idle, Usage::Idle],

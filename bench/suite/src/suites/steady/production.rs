@@ -16,7 +16,7 @@ use anyhow::{Context as _, Result, ensure};
 use nix::sys::signal::Signal;
 use rustbalance_lab::{Lab, OnionService, OnionServiceSpec, repository};
 
-pub use self::site::BACKENDS;
+pub(crate) use self::site::BACKENDS;
 use self::site::{Mode, WebSite};
 use self::visitors::{PageLoad, Visitors};
 use super::case::Program;
@@ -140,7 +140,7 @@ pub(super) fn run(lab: &Lab, plan: &Plan<'_>) -> Result<Vec<(Program, PeriodFigu
 }
 
 /// Returns the first block of this language on the manual's page.
-pub fn recipe(language: &str) -> Result<String> {
+pub(crate) fn recipe(language: &str) -> Result<String> {
     let page = std::fs::read_to_string(repository().join("docs/tutorials/production.md"))?;
     let block =
         page.split_once(&format!("```{language}\n")).and_then(|(_, rest)| rest.split_once("```"));
@@ -148,7 +148,7 @@ pub fn recipe(language: &str) -> Result<String> {
 }
 
 /// Sleeps until `time`, if that is still to come.
-pub fn sleep_until(time: Instant) {
+pub(crate) fn sleep_until(time: Instant) {
     sleep(time.saturating_duration_since(Instant::now()));
 }
 

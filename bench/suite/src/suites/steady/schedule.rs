@@ -13,7 +13,7 @@ const PAUSE_SECONDS: RangeInclusive<u64> = 15..=30;
 
 /// Something that happens to one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Event {
+pub(crate) enum Event {
     /// `rustbalance upgrade`, or SIGUSR2 for a binary without that command
     Upgrade,
     /// SIGHUP with a changed setting of the service
@@ -35,14 +35,14 @@ pub enum Event {
 
 impl Event {
     /// Returns its name in results.
-    pub fn name(self) -> String {
+    pub(crate) fn name(self) -> String {
         format!("{self:?}").to_lowercase()
     }
 }
 
 /// An entry of a schedule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Step {
+pub(crate) struct Step {
     /// The event.
     pub event: Event,
     /// The node that it happens to.
@@ -52,7 +52,7 @@ pub struct Step {
 }
 
 /// Returns `count` steps. They form passes, each of which has every event once.
-pub fn seeded(seed: u64, events: &[Event], nodes: usize, count: usize) -> Vec<Step> {
+pub(crate) fn seeded(seed: u64, events: &[Event], nodes: usize, count: usize) -> Vec<Step> {
     let mut rng = StdRng::seed_from_u64(seed);
     let mut pass = Vec::new();
     let step = || {
@@ -67,7 +67,7 @@ pub fn seeded(seed: u64, events: &[Event], nodes: usize, count: usize) -> Vec<St
 }
 
 /// Returns a number of steps whose pauses alone fill `duration`.
-pub fn steps_to_fill(duration: Duration) -> usize {
+pub(crate) fn steps_to_fill(duration: Duration) -> usize {
     duration.as_secs().div_ceil(*PAUSE_SECONDS.start()) as usize
 }
 

@@ -18,7 +18,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 
 /// How a stream is used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Usage {
+pub(crate) enum Usage {
     /// One long answer.
     Download,
     /// A page, then nothing until the stream is closed.
@@ -27,7 +27,7 @@ pub enum Usage {
 
 /// The running streams. None is opened after the drop; the open ones end with their clients.
 #[derive(Default)]
-pub struct Streams {
+pub(crate) struct Streams {
     /// Set by the drop, read by the threads.
     is_over: Arc<AtomicBool>,
     /// The streams that have ended; written by the threads.
@@ -36,7 +36,7 @@ pub struct Streams {
 
 impl Streams {
     /// Keeps one more stream open.
-    pub fn add(&self, usage: Usage, client: &Client, onion: &str) {
+    pub(crate) fn add(&self, usage: Usage, client: &Client, onion: &str) {
         let is_over = Arc::clone(&self.is_over);
         let ended = Arc::clone(&self.ended);
         let client = client.clone();
@@ -57,7 +57,7 @@ impl Streams {
     }
 
     /// Returns the streams that have ended.
-    pub fn finish(self) -> Vec<(Usage, Request)> {
+    pub(crate) fn finish(self) -> Vec<(Usage, Request)> {
         std::mem::take(&mut self.ended.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }

@@ -11,14 +11,14 @@ use super::streams::Usage;
 use crate::sample::Values;
 
 /// The name of the period before the first event.
-pub const NO_EVENT: &str = "no event";
+pub(crate) const NO_EVENT: &str = "no event";
 /// A client that is served later than this is late.
 const LATE_AFTER: Duration = Duration::from_secs(5);
 /// A client that is not served within this time is lost.
-pub const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
 /// The time from an event's beginning to that of the next one.
-pub struct Period {
+pub(crate) struct Period {
     /// The event's name.
     pub event: String,
     /// When the event began.
@@ -28,7 +28,7 @@ pub struct Period {
 }
 
 /// Everything that clients did in a trial.
-pub struct Traffic {
+pub(crate) struct Traffic {
     /// The new clients.
     pub clients: Vec<Request>,
     /// The downloads and idle streams.
@@ -41,7 +41,7 @@ pub struct Traffic {
 
 impl Traffic {
     /// Adds the counts to the periods, which are in order.
-    pub fn count(&self, periods: &mut [Period]) {
+    pub(crate) fn count(&self, periods: &mut [Period]) {
         let starts: Vec<Instant> = periods.iter().map(|period| period.begun).collect();
         let index = |time| starts.partition_point(|start| *start <= time).saturating_sub(1);
         for period in periods.iter_mut() {
@@ -90,7 +90,7 @@ impl Traffic {
     }
 
     /// Returns the events and the late and failed requests, with their beginnings in UTC.
-    pub fn list(&self, periods: &[Period]) -> String {
+    pub(crate) fn list(&self, periods: &[Period]) -> String {
         let mut lines: Vec<_> =
             periods.iter().map(|period| (period.begun, format!("== {}", period.event))).collect();
         let clients = self.clients.iter().filter(|client| outcome(client) != SERVED);
@@ -121,7 +121,7 @@ impl Traffic {
 }
 
 /// Returns the figure that counts this client.
-pub fn outcome(client: &Request) -> &'static str {
+pub(crate) fn outcome(client: &Request) -> &'static str {
     match client.ended - client.begun {
         time if client.result.is_err() || time > PATIENCE => LOST,
         time if time > LATE_AFTER => LATE,

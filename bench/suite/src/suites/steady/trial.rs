@@ -36,7 +36,7 @@ const STALL: Duration = Duration::from_secs(10);
 const REMOVAL: Duration = Duration::from_secs(20);
 
 /// The name and the figures of each period.
-pub type PeriodFigures = Vec<(String, Result<Values>)>;
+pub(crate) type PeriodFigures = Vec<(String, Result<Values>)>;
 
 /// A trial under way.
 struct Trial<'a> {
@@ -59,7 +59,7 @@ struct Trial<'a> {
 }
 
 /// Returns the name and the figures of each period. The error of an event that failed comes last.
-pub fn run(lab: &Lab, plan: &Plan<'_>) -> Result<PeriodFigures> {
+pub(crate) fn run(lab: &Lab, plan: &Plan<'_>) -> Result<PeriodFigures> {
     let logs = log_directory(plan)?;
     let machines = (0..plan.nodes()).map(|_| Machine::new(lab)).collect::<Result<Vec<_>>>()?;
     let mut key = None;

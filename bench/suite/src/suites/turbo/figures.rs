@@ -18,10 +18,10 @@ pub(super) const MODEL: &str = "model_mbit";
 pub(super) const IS_MACHINE_FULL: &str = "machine_was_full";
 
 /// The bound on RustBalance's rate with four instances, as a multiple of the other binary's.
-pub const BESIDE_OTHER: &str = "turbo.other";
+pub(crate) const BESIDE_OTHER: &str = "turbo.other";
 
 /// Returns each bound's name and value.
-pub fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 2] {
+pub(crate) fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 2] {
     let ratios = [Contender::Ours, Contender::Again]
         .map(|ours| rate_ratios(samples, ROWS[1], ours, Contender::Other));
     let rates = summary(samples, NAME, &ROWS[1].case(), &[Contender::Ours.name()], RATE);
@@ -32,7 +32,7 @@ pub fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 2] {
 }
 
 /// Returns whether a run of this suite has left out the row that its bounds are about.
-pub fn is_left_out(samples: &[Sample]) -> bool {
+pub(crate) fn is_left_out(samples: &[Sample]) -> bool {
     !samples.iter().any(|sample| {
         sample.suite == NAME
             && sample.case == ROWS[1].case()
@@ -44,7 +44,7 @@ pub fn is_left_out(samples: &[Sample]) -> bool {
 ///
 /// # Errors
 /// When the picture cannot be written.
-pub fn report(dir: &Path, samples: &[Sample]) -> Result<String> {
+pub(crate) fn report(dir: &Path, samples: &[Sample]) -> Result<String> {
     let contenders = [Contender::Ours, Contender::Again, Contender::Other, Contender::CTor];
     let mut rows = String::new();
     let mut bars = Vec::new();

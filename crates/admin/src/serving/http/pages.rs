@@ -33,27 +33,27 @@ use std::time::SystemTime;
 use maud::{DOCTYPE, Markup, html};
 use rustbalance_types::clock;
 
-pub use self::history::History;
+pub(crate) use self::history::History;
 use self::parts::csrf_field;
-pub use self::view::PageView;
+pub(crate) use self::view::PageView;
 use self::words::without_green_if;
 use crate::traffic::BusyCircuit;
 
 /// The style sheet, served at `/style.css`.
-pub const STYLE: &str = include_str!("pages/style.css");
+pub(crate) const STYLE: &str = include_str!("pages/style.css");
 
 /// The script, served at `/script.js`.
-pub const SCRIPT: &str = include_str!("pages/script.js");
+pub(crate) const SCRIPT: &str = include_str!("pages/script.js");
 
 /// The icon, served at `/icon.svg`.
-pub const ICON: &str = include_str!("pages/icon.svg");
+pub(crate) const ICON: &str = include_str!("pages/icon.svg");
 
 /// Seconds after which a browser without JavaScript reloads [`watch`].
 const RELOAD_SECONDS: u32 = 30;
 
 /// The result of the operator's last action.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ActionNotice {
+pub(crate) enum ActionNotice {
     /// The action succeeded; holds the message to show.
     Done(String),
     /// The action was refused; holds the reason.
@@ -62,7 +62,7 @@ pub enum ActionNotice {
 
 /// A question that the operator confirms before an action.
 #[derive(Clone, Copy, Debug)]
-pub struct Confirmation<'a> {
+pub(crate) struct Confirmation<'a> {
     /// The question.
     pub text: &'a str,
     /// The path to which the form is posted if the operator confirms.
@@ -73,7 +73,7 @@ pub struct Confirmation<'a> {
 
 /// Renders the dashboard. The page never reloads itself, since that would discard the operator's
 /// input. `csrf` is the CSRF token for its forms.
-pub fn dashboard(view: &PageView<'_>, csrf: &str, notice: Option<&ActionNotice>) -> Markup {
+pub(crate) fn dashboard(view: &PageView<'_>, csrf: &str, notice: Option<&ActionNotice>) -> Markup {
     dashboard_page(view, csrf, notice, false)
 }
 
@@ -130,7 +130,7 @@ fn dashboard_page(
 }
 
 /// Returns the content of the dashboard's `<main id="live">`, without CSRF tokens.
-pub fn live(view: &PageView<'_>) -> String {
+pub(crate) fn live(view: &PageView<'_>) -> String {
     content(view, "", clock::wall()).into_string()
 }
 
@@ -149,7 +149,7 @@ pub(super) fn busiest_circuits(listed: &[BusyCircuit], csrf: &str) -> Markup {
 
 /// Renders the login page, which asks for the admin token. `problem` says why the last attempt
 /// failed.
-pub fn login(problem: Option<&str>) -> Markup {
+pub(crate) fn login(problem: Option<&str>) -> Markup {
     let body = html! {
         main .alone {
             (brand())
@@ -172,7 +172,7 @@ pub fn login(problem: Option<&str>) -> Markup {
 }
 
 /// Renders the page that asks the operator to confirm an action.
-pub fn confirm(question: &Confirmation<'_>, csrf: &str) -> Markup {
+pub(crate) fn confirm(question: &Confirmation<'_>, csrf: &str) -> Markup {
     let body = html! {
         main .alone {
             (brand())

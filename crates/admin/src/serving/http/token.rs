@@ -147,7 +147,7 @@ impl Token {
 /// The host name under which a browser on this machine opens the dashboard. Browsers resolve it to
 /// a loopback address. A cookie is bound to a host, not to a port: with the host `127.0.0.1`, the
 /// browser would send the login cookie to every other web application on that address.
-pub const LOCAL_NAME: &str = "rustbalance.localhost";
+pub(crate) const LOCAL_NAME: &str = "rustbalance.localhost";
 
 /// Returns the login URL for a browser on this machine. `address` is the listening address.
 pub fn local_url(address: SocketAddr, token: &Token) -> Zeroizing<String> {

@@ -14,12 +14,12 @@ use rustbalance_vault::file::sealed_address_file;
 use crate::limits::LINE_FILE_BYTES_MAX;
 
 /// The file that stores the address of a service with sealed keys.
-pub fn address_file(state_dir: &Path, service: &str) -> PathBuf {
+pub(crate) fn address_file(state_dir: &Path, service: &str) -> PathBuf {
     state_dir.join(format!("address-{service}"))
 }
 
 /// Reads the onion address in `file`, if it has one.
-pub fn read_address(file: &Path) -> Option<OnionAddress> {
+pub(crate) fn read_address(file: &Path) -> Option<OnionAddress> {
     read_text(file, LINE_FILE_BYTES_MAX).ok()?.trim().parse().ok()
 }
 

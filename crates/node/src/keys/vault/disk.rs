@@ -39,7 +39,7 @@ impl KeyFileVersion {
 
 impl Vault {
     /// Returns which keys of a service are on the disk; `None` if it was added at run time.
-    pub fn key_on_disk(&self, service: &ServiceShared) -> Option<KeyOnDisk> {
+    pub(crate) fn key_on_disk(&self, service: &ServiceShared) -> Option<KeyOnDisk> {
         let name = service.name();
         let path = self.source(name)?.path().to_owned();
         if path.exists() && !self.is_sealed(service)

@@ -2,7 +2,7 @@
 
 /// How much of the sealed keys a command removes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum KeyRemoval {
+pub(crate) enum KeyRemoval {
     /// The open keys.
     Lock,
     /// Also the credentials of the time periods that are published.
@@ -12,7 +12,7 @@ pub enum KeyRemoval {
 }
 
 /// Another process that may have copies of this process's keys.
-pub trait OtherKeyHolder: Send + Sync {
+pub(crate) trait OtherKeyHolder: Send + Sync {
     /// Makes sure that the process keeps nothing that `removal` takes from the addresses `onions`.
     /// Returns whether that has succeeded. Blocks.
     fn give_up_keys(&self, onions: Vec<String>, removal: KeyRemoval) -> bool;

@@ -10,7 +10,7 @@ use super::Vault;
 
 /// Why a program's key was not taken.
 #[derive(Debug, thiserror::Error)]
-pub enum ProvideError {
+pub(crate) enum ProvideError {
     /// No running service of this name has the key's address.
     #[error("no configured service {0:?} runs with the onion address of this key")]
     NoService(String),
@@ -27,7 +27,7 @@ impl Vault {
     ///
     /// # Errors
     /// [`ProvideError`]; nothing has changed then.
-    pub fn provide(&self, name: &str, key: MasterKey) -> Result<(), ProvideError> {
+    pub(crate) fn provide(&self, name: &str, key: MasterKey) -> Result<(), ProvideError> {
         let _guard = self.lock_count();
         let source = self.source(name).ok_or_else(|| ProvideError::NoService(name.to_owned()))?;
         let address = key.onion_address();

@@ -77,12 +77,12 @@ impl Vault {
     }
 
     /// Whether a lock or a wipe has left a file that it should have removed.
-    pub fn has_files_left(&self) -> bool {
+    pub(crate) fn has_files_left(&self) -> bool {
         self.pending_removal.lock().is_some()
     }
 
     /// Repeats a removal that has failed. Blocks.
-    pub fn remove_files_left(&self) {
+    pub(crate) fn remove_files_left(&self) {
         let _guard = self.lock_count();
         if self.has_files_left() && self.change_lock.allows(ChangeKind::KeyLock) {
             // The command has reported the error already.

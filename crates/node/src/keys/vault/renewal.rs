@@ -21,7 +21,7 @@ enum FileUpdate {
 
 /// Keep a service's stored credentials up to date, for as long as the future is polled. They are
 /// written when the sealed keys are opened, and in each new time period.
-pub async fn run(service: &Arc<ServiceShared>, vault: &Arc<Vault>) {
+pub(crate) async fn run(service: &Arc<ServiceShared>, vault: &Arc<Vault>) {
     let mut publisher = service.publisher.subscribe();
     let mut keys = service.keys.subscribe();
     let mut stored_periods = vault.stored_periods.subscribe();

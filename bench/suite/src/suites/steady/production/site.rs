@@ -11,7 +11,7 @@ use rustbalance_lab::{Lab, require, wait_until};
 use super::super::deployment::{WAIT_SECONDS_MAX, signal, wait_for_end};
 
 /// The manual's two web servers, and the one that joins when the site scales.
-pub const BACKENDS: [&str; 3] = ["127.0.0.1:8080", "127.0.0.1:8081", "127.0.0.1:8082"];
+pub(crate) const BACKENDS: [&str; 3] = ["127.0.0.1:8080", "127.0.0.1:8081", "127.0.0.1:8082"];
 /// The requests that one application server works on at a time.
 const WORKERS: &str = "8";
 const ASSET_BYTES: usize = 2_000;
@@ -19,7 +19,7 @@ const DOWNLOAD_BYTES: usize = 20_000_000;
 
 /// How an application server answers.
 #[derive(Clone, Copy, Debug)]
-pub struct Mode {
+pub(crate) struct Mode {
     /// The HTTP status.
     pub status: u16,
     /// The time for which a page occupies a worker.
@@ -30,11 +30,11 @@ pub struct Mode {
 
 impl Mode {
     /// A healthy application.
-    pub const USUAL: Mode = Mode { status: 200, page_seconds: 0.05, check_seconds: 0.0 };
+    pub(crate) const USUAL: Mode = Mode { status: 200, page_seconds: 0.05, check_seconds: 0.0 };
 }
 
 /// The running servers.
-pub struct WebSite<'a> {
+pub(crate) struct WebSite<'a> {
     lab: &'a Lab,
     dir: PathBuf,
     /// The master process of each gunicorn.
@@ -43,7 +43,7 @@ pub struct WebSite<'a> {
 
 impl<'a> WebSite<'a> {
     /// Starts all servers. `sizing` is the top of nginx's configuration.
-    pub fn start(lab: &'a Lab, sizing: &str) -> Result<WebSite<'a>> {
+    pub(crate) fn start(lab: &'a Lab, sizing: &str) -> Result<WebSite<'a>> {
         require(&["nginx", "gunicorn"])?;
         let dir = lab.dir().join("site");
         std::fs::create_dir_all(dir.join("static"))?;
@@ -60,7 +60,7 @@ impl<'a> WebSite<'a> {
     }
 
     /// Sets how the first `count` application servers answer.
-    pub fn set_mode(&self, count: usize, mode: Mode) -> Result<()> {
+    pub(crate) fn set_mode(&self, count: usize, mode: Mode) -> Result<()> {
         let Mode { status, page_seconds, check_seconds } = mode;
         for number in 0..count {
             let new = self.dir.join("mode");
@@ -71,12 +71,12 @@ impl<'a> WebSite<'a> {
     }
 
     /// Stops the application servers. nginx answers 502 until they are back.
-    pub fn stop_applications(&self) -> Result<()> {
+    pub(crate) fn stop_applications(&self) -> Result<()> {
         self.applications.iter().try_for_each(|pid| signal(*pid, Signal::SIGTERM))
     }
 
     /// Starts the application servers, once the earlier ones have ended.
-    pub fn start_applications(&mut self) -> Result<()> {
+    pub(crate) fn start_applications(&mut self) -> Result<()> {
         self.applications.drain(..).try_for_each(wait_for_end)?;
         for number in 0..BACKENDS.len() {
             let bind = format!("--bind=unix:app-{number}");

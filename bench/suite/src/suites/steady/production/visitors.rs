@@ -22,7 +22,7 @@ const GREEDY_THREADS: usize = 50;
 const GREEDY_STREAMS_EACH: usize = 20;
 
 /// The C tor client of one subject's visitors.
-pub struct Visitors {
+pub(crate) struct Visitors {
     client: Client,
     /// Its SOCKS port, in its own network namespace.
     socks: SocketAddr,
@@ -36,7 +36,7 @@ pub struct Visitors {
 }
 
 /// One page of one visitor.
-pub struct PageLoad {
+pub(crate) struct PageLoad {
     /// When the page was due.
     pub begun: Instant,
     /// How long the page took, or why the visitor left without it.
@@ -58,7 +58,7 @@ impl Observer for PageLog {
 
 impl Visitors {
     /// Starts the client, and waits until it is served.
-    pub fn start(
+    pub(crate) fn start(
         lab: &Lab,
         settings: &Settings<'_>,
         name: &str,
@@ -76,7 +76,12 @@ impl Visitors {
 
     /// Sends `rate` new visitors a second for `duration`, each of whom reads a page for `pause`.
     /// Moves the calling thread into the client's network namespace.
-    pub fn browse(&self, rate: u32, pause: Duration, duration: Duration) -> Result<Vec<PageLoad>> {
+    pub(crate) fn browse(
+        &self,
+        rate: u32,
+        pause: Duration,
+        duration: Duration,
+    ) -> Result<Vec<PageLoad>> {
         setns(
             File::open(format!("/proc/{}/ns/net", self.client.pid()))?,
             CloneFlags::CLONE_NEWNET,
@@ -103,7 +108,7 @@ impl Visitors {
     }
 
     /// Asks for a thousand silent streams on one circuit, and returns those that have opened.
-    pub fn open_greedy_circuit(&self) -> Result<Vec<Stream>> {
+    pub(crate) fn open_greedy_circuit(&self) -> Result<Vec<Stream>> {
         let user = fresh_user();
         let asset = || self.client.fetch(&self.onion, 80, "/static/asset", &user).ok();
         wait_until("the greedy circuit", WAIT_SECONDS_MAX, asset)?;

@@ -170,7 +170,7 @@ struct ServiceHistory {
 
 /// The last hour of the process and of its services.
 #[derive(Debug, Default)]
-pub struct History {
+pub(crate) struct History {
     /// The time of the latest sample.
     sampled_at: Option<SystemTime>,
     /// The sum over the whole process. It includes services that have been removed since.
@@ -185,13 +185,13 @@ pub struct History {
 
 impl History {
     /// Returns an empty history.
-    pub fn new() -> History {
+    pub(crate) fn new() -> History {
         History::default()
     }
 
     /// Record a sample: `status`, taken at the time `at`. Call this several times a minute, so that
     /// counts fall into the right minute.
-    pub fn note(&mut self, at: SystemTime, status: &FullStatus) {
+    pub(crate) fn note(&mut self, at: SystemTime, status: &FullStatus) {
         let (new_minutes, elapsed) = self.advance_to(at);
         if let Some(cluster) = &status.cluster {
             self.nodes.record(cluster, new_minutes);

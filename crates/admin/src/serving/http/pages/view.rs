@@ -7,13 +7,13 @@ use super::history::History;
 
 /// One snapshot of the process, for the dashboard.
 #[derive(Clone, Copy, Debug)]
-pub struct PageView<'a> {
+pub(crate) struct PageView<'a> {
     /// The status of the process and its services.
     pub status: &'a FullStatus,
     /// The published descriptors of each service, with the state of the upload to each HSDir.
     pub published: &'a [PublishedStatus],
     /// The last hour's samples, for the charts.
-    pub history: &'a History,
+    pub(crate) history: &'a History,
     /// The recent log events, oldest first.
     pub events: &'a [EventStatus],
 }
