@@ -19,7 +19,7 @@ use crate::services::registry::{ServiceRegistry, ServiceShared};
 use crate::traffic::listeners::Listeners;
 
 /// A stub for the cluster component: every method does nothing, or refuses.
-pub(crate) struct Cluster;
+pub struct Cluster;
 
 /// Returns an error message if `[cluster]` is enabled, because this build cannot start with it.
 pub fn problem(config: &ClusterConfig) -> Option<String> {
@@ -28,7 +28,7 @@ pub fn problem(config: &ClusterConfig) -> Option<String> {
 }
 
 /// Returns `None`: there is no address to bind.
-pub fn address_problem(_: &ClusterConfig) -> Option<String> {
+pub(crate) fn address_problem(_: &ClusterConfig) -> Option<String> {
     None
 }
 
