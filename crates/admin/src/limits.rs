@@ -3,6 +3,8 @@
 //!
 //! In an *upgrade*, a new RustBalance process takes the services over from the old process.
 
+#![cfg_attr(not(feature = "admin"), expect(dead_code, reason = "most are the server's"))]
+
 pub(crate) use rustbalance_policy::limits::*;
 pub(crate) use rustbalance_types::limits::*;
 

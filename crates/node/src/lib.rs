@@ -6,6 +6,11 @@
 //! embedding program use the same handle. Nothing here installs a signal handler, a logger or an
 //! allocator.
 
+#![cfg_attr(
+    not(all(feature = "admin", feature = "cluster")),
+    expect(dead_code, reason = "upgrades and the cluster call into most components")
+)]
+
 #[cfg(feature = "admin")]
 mod admin_handler;
 #[cfg(not(feature = "admin"))]

@@ -1,6 +1,8 @@
 //! Asks whether a client gets through some introduction points, up to an open stream. `take_over`
 //! calls it.
 
+#![cfg_attr(not(feature = "simulation"), expect(unreachable_pub, reason = "for a simulation"))]
+
 use std::time::Duration;
 
 use async_trait::async_trait;

@@ -84,3 +84,28 @@ fn settings() {
     let _ = FullConfig::load(std::path::Path::new("rustbalance.toml"));
     let _ = tracing_subscriber::fmt().with_writer(|| RedactingWriter::new(std::io::stderr()));
 }
+
+fn builders(address: std::net::SocketAddr, time: Duration, arti: toml::Table) {
+    let cluster = ClusterBuilder::new(address).advertise(address).wan();
+    let cluster = cluster.roulette(RouletteLevel::Calm).roulette_draw(1).roulette_epoch(time);
+    let service = ServiceBuilder::new("main").key("main.key").authorized_clients("clients");
+    let service = service.proof_of_work(true).streams_per_circuit_max(1);
+    let builder = ConfigBuilder::new("state").instances(1).memory_max(1).dashboard(address);
+    let builder = builder.arti(arti).hydra(HydraMode::Auto, 1);
+    builder.require_locked_memory().require_rejoin_approval();
+    let _ = (Launch::trim, Launch::log_book, Launch::take_over);
+}
+
+fn commands(running: Running, config: FullConfig) {
+    running.reconfigure(&config, drop);
+    let _ = (Running::full_status, Running::set_ports, Running::turbo, Running::hung_cores);
+    let _ = (Running::set_verdict, Running::close_circuit);
+    let _ = (Running::tighten_admission, Running::reset_admission);
+    let _ = (Running::leave_cluster, Running::evict_node, Running::refound_cluster);
+    let _ = (Running::swap_instance, Running::swap_node, Running::set_roulette);
+    let _ = (Running::lock_keys, Running::provide_key, Running::unlock_keys, Running::wipe_keys);
+    let _ = (Running::lock_cluster_keys, Running::wipe_cluster_keys, Running::approve_node);
+    let _ = (Running::authorized_clients, Running::authorize_client, Running::revoke_client);
+    let _ = (Running::add_service, Running::added_services, Running::remove_service);
+    let _ = (Running::drain, Running::stop, Running::join, Running::ended);
+}

@@ -1,5 +1,7 @@
 //! The state of Tor's network, which the publisher's loop passes on with each event.
 
+#![cfg_attr(not(feature = "simulation"), expect(unreachable_pub, reason = "for a simulation"))]
+
 use std::sync::Arc;
 
 use tor_netdir::NetDir;

@@ -1,6 +1,8 @@
 //! Everything that the publisher asks of Tor's network. The cluster's simulation replaces the
 //! network with a model.
 
+#![cfg_attr(not(feature = "simulation"), expect(unreachable_pub, reason = "for a simulation"))]
+
 use std::sync::Arc;
 
 use async_trait::async_trait;
