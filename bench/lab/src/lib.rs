@@ -39,6 +39,7 @@ pub mod quota;
 pub mod rough;
 pub mod service;
 mod socks;
+#[expect(unreachable_pub, reason = "the file is also a public module of the crate `types`")]
 #[path = "../../../crates/types/src/testing.rs"]
 mod testing;
 mod wait;

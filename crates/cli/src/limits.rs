@@ -26,16 +26,20 @@ pub(crate) const WATCH_MS: u64 = 1000;
 pub(crate) const TURBO_SECONDS_WAIT_MAX: u64 = 60;
 
 /// The longest time between two polls of `rustbalance top`.
+#[cfg(feature = "top")]
 pub(crate) const TOP_SECONDS_MAX: u64 = 60;
 
 /// The longest filter that `rustbalance top` accepts, in characters.
+#[cfg(feature = "top")]
 pub(crate) const TOP_FILTER_CHARS_MAX: usize = 64;
 
 /// The capacity of the queue that brings poll results, command results and signals to the event
 /// loop of `rustbalance top`.
+#[cfg(feature = "top")]
 pub(crate) const TOP_EVENTS_WAITING_MAX: usize = 8;
 
 /// The most lines that `rustbalance top --once` prints.
+#[cfg(feature = "top")]
 pub(crate) const TOP_ONCE_LINES_MAX: usize = 1000;
 
 /// How long `hydra swap` waits for the HSDirs to accept the new descriptors.

@@ -13,9 +13,10 @@ use std::time::Duration;
 use rustbalance_proxy::config::{BackendAddress, PortTarget};
 
 use super::memory::MemoryMax;
+use super::settings::StackCount;
 use super::{
-    ConfigError, FullConfig, InstanceCount, Overrides, Problem, StackCount, capacity, explain,
-    from_backends, with_overrides,
+    ConfigError, FullConfig, InstanceCount, Overrides, Problem, capacity, explain, from_backends,
+    with_overrides,
 };
 
 /// The annotated example.

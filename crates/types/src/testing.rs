@@ -25,7 +25,7 @@ pub fn repository() -> &'static Path {
 /// `TimedOut` after `seconds`.
 #[expect(clippy::allow_attributes, reason = "the lab does not ban this clock")]
 #[allow(clippy::disallowed_methods, reason = "the lab has no module `clock`")]
-pub(crate) fn wait_until<T>(
+pub fn wait_until<T>(
     what: &str,
     seconds: u64,
     mut condition: impl FnMut() -> Option<T>,

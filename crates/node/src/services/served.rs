@@ -26,9 +26,9 @@ const REVEALED: &str = "not anonymous: this address was served in single onion m
                         location may be known for good; only a new key hides it";
 
 /// Why a service that was private is refused.
-pub(crate) const WAS_PRIVATE: &str = "it had authorized clients, and RustBalance would serve everybody \
-                               who knows the address: in [service.clients], write `directory` \
-                               again, or `public = true`";
+pub(crate) const WAS_PRIVATE: &str = "it had authorized clients, and RustBalance would serve \
+    everybody who knows the address: in [service.clients], write `directory` again, or \
+    `public = true`";
 
 /// Why a service that went through a proxy is refused.
 const WAS_PROXIED: &str = "it was served through a proxy, and its guards would see this machine's \

@@ -92,12 +92,12 @@ fn builders(address: std::net::SocketAddr, time: Duration, arti: toml::Table) {
     let service = service.proof_of_work(true).streams_per_circuit_max(1);
     let builder = ConfigBuilder::new("state").instances(1).memory_max(1).dashboard(address);
     let builder = builder.arti(arti).hydra(HydraMode::Auto, 1);
-    builder.require_locked_memory().require_rejoin_approval();
+    let _ = builder.require_locked_memory().require_rejoin_approval();
     let _ = (Launch::trim, Launch::log_book, Launch::take_over);
 }
 
 fn commands(running: Running, config: FullConfig) {
-    running.reconfigure(&config, drop);
+    let _ = running.reconfigure(&config, drop);
     let _ = (Running::full_status, Running::set_ports, Running::turbo, Running::hung_cores);
     let _ = (Running::set_verdict, Running::close_circuit);
     let _ = (Running::tighten_admission, Running::reset_admission);
