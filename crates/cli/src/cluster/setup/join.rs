@@ -225,7 +225,11 @@ fn join(text: &str, ticket: &Ticket, config: &FullConfig) -> anyhow::Result<()> 
     }
     let status = wait_for_node(config, |_| true)?;
     let own = status.members.iter().find(|node| Some(node.member) == status.member);
-    let is_open = own.is_some_and(|node| node.keys == Some(KeysState::Open));
+    // Just after a join, the node's last report still says that it has no keys.
+    let services = client::status(&config.admin_socket())?.services;
+    let is_open = own.is_some_and(|node| node.keys == Some(KeysState::Open))
+        || !services.is_empty()
+            && services.iter().all(|service| service.vault.state == KeysState::Open);
     let command = ClusterCommand::Join { ticket: SecretText::new(text.to_owned()) };
     let answer = match command.send(&config.admin_socket()) {
         Ok(answer) => answer.text,
