@@ -1,16 +1,19 @@
 //! A cluster of this version and the last release, whose binary `RUSTBALANCE_TEST_OLD_BINARY`
 //! names. Each version hands a sealed key to the other one, and outlives the other one's leader.
+//! A single process of that release is upgraded too.
 
 use std::fs::OpenOptions;
 use std::io::Write as _;
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::{OpenOptionsExt as _, symlink};
 use std::path::Path;
 use std::process::Command;
+use std::sync::atomic::Ordering;
 
-use nix::sys::signal::Signal;
-use rustbalance_lab::{Lab, Size};
+use nix::sys::signal::{Signal, kill};
+use rustbalance_lab::{Lab, Size, wait_until};
 use support::nodes::{NAMES, Node, aggregated, agreed, right};
 use support::service::{Service, Spec};
+use support::upgrading::{process, serving, under_requests, upgrade};
 
 use super::leads;
 
@@ -121,4 +124,34 @@ fn this_version_gets_a_sealed_key_from_the_last_release_and_outlives_its_leader(
 fn the_last_release_gets_a_sealed_key_from_this_version_and_outlives_its_leader() {
     let Some(old) = old_binary() else { return };
     founder_and_two_others(support::binary(), &old);
+}
+
+/// With eight instances, the last release has more points than this version keeps.
+#[test]
+fn a_process_of_the_last_release_upgrades_under_clients_and_loses_none() {
+    let Some(old) = old_binary() else { return };
+    let lab = Lab::shared(Size::Full).expect("a lab can be had");
+    let client = lab.client("release").expect("a client starts");
+    let installed = tempfile::tempdir().expect("a temporary directory can be made");
+    let program = installed.path().join("rustbalance");
+    symlink(old, &program).expect("the name is free");
+    let binary = Some(program.display().to_string());
+    let service = Service::start(&lab, &Spec { binary, instances: 8, ..Spec::default() });
+    std::fs::remove_file(&program).expect("the link was made");
+    symlink(support::binary(), &program).expect("the name is free");
+    let (upgraded, (fetched, failed)) = under_requests(&client, &service.onion, |ended| {
+        let go_on = || {
+            let enough = ended.load(Ordering::Relaxed) + 10;
+            let has_enough = || (ended.load(Ordering::Relaxed) >= enough).then_some(());
+            wait_until("clients go on", 120, has_enough).map_err(|error| error.to_string())
+        };
+        go_on().and_then(|()| upgrade(&lab, &service)).and_then(|()| go_on())
+    });
+    let last = serving(&service).expect("a process answers");
+    let running = std::fs::read_link(format!("/proc/{last}/exe")).expect("the process runs");
+    kill(process(last), Signal::SIGKILL).expect("the process runs");
+    upgraded.unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
+    assert_eq!(running, Path::new(support::binary()));
+    println!("{} of {fetched} requests failed", failed.len());
+    assert!(failed.is_empty(), "{failed:?}\n{}", service.log());
 }
