@@ -28,6 +28,9 @@ mod control_keys;
 mod control_port;
 #[path = "end_to_end/cores.rs"]
 mod cores;
+#[cfg(feature = "pow")]
+#[path = "end_to_end/counts.rs"]
+mod counts;
 #[path = "end_to_end/daemons.rs"]
 mod daemons;
 #[path = "end_to_end/dashboard.rs"]

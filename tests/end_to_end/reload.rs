@@ -81,8 +81,8 @@ fn services_come_change_and_go_without_a_gap_for_the_others() {
         service.configure(lab, &spec("intro_points_per_instance = 2", true, &echo));
         service.signal(Signal::SIGHUP);
         wait(&service, "the first one has other points", |status| {
-            let first = &status["services"][0];
-            let main = if first["name"] == "main" { first } else { &status["services"][1] };
+            let main = &status["services"][0];
+            assert_eq!(main["name"], "main");
             main["state"] == "ready" && number(main, "intro_points") == 2
         });
         client.fetch_fresh(&onion, 80, "/").expect("the second service is served");

@@ -35,6 +35,14 @@ pub(crate) const REVOCATION_SECONDS_MAX: u64 = 5;
 
 const _: () = assert!(REVOCATION_SECONDS_MAX < HTTP_REQUEST_SECONDS_MAX);
 
+/// How often the old process of an upgrade sends its counts of visits to the new process.
+#[cfg(feature = "admin")]
+pub(crate) const VISITS_INTERVAL_MS: u64 = 200;
+
+/// Longest line with those counts. A span of time takes less than 500 bytes of it.
+#[cfg(feature = "admin")]
+pub(crate) const VISITS_BYTES_MAX: u64 = 64 << 10;
+
 /// Most concurrent connections to the admin socket.
 pub const ADMIN_CONNECTIONS_MAX: usize = 16;
 

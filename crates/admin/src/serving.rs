@@ -17,6 +17,7 @@ mod request_line;
 pub mod revocations;
 mod server;
 pub mod upgrade;
+pub mod visits;
 
 pub use self::server::{BindError, BindFailure, PathState, check, serve};
 

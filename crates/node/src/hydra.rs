@@ -11,7 +11,7 @@
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use rustbalance_admin::{AdminError, AdminErrorKind, SwapAnswer, SwapRequest};
 use rustbalance_config::HydraConfig;
@@ -64,8 +64,6 @@ struct ServiceWatch {
     /// Whether the proof-of-work defence was replacing all introduction points at the last poll.
     is_renewing: bool,
     state: HydraState,
-    /// When an instance was last replaced.
-    last_swap_at: Option<SystemTime>,
     /// How many introductions have come through points that were never published.
     unpublished_total: u64,
     /// Rate-limits the warnings about those introductions.
@@ -236,12 +234,13 @@ impl Hydra {
         };
         let out = with_role(&[Role::Replaced, Role::Closed]);
         let standby = with_role(&[Role::Standby]);
+        let swaps = *service.swaps.lock();
         self.with_watch(service, |watch| {
             let mut status = HydraStatus::default();
             status.mode = rules.mode;
             status.state = watch.state;
-            status.swaps_total = watch.swaps.total();
-            status.last_swap_at = watch.last_swap_at.map(rfc3339);
+            status.swaps_total = swaps.total;
+            status.last_swap_at = swaps.last_at.map(rfc3339);
             status.out = out;
             status.standby = standby;
             let flooded = watch.detectors.iter().filter(|(_, detector)| detector.is_flooded());
@@ -480,7 +479,9 @@ impl ServiceWatch {
         if let Some((_, detector)) = entry {
             detector.raise_baseline(baseline);
         }
-        self.last_swap_at = Some(clock::wall());
+        let mut swaps = service.swaps.lock();
+        swaps.total += 1;
+        swaps.last_at = Some(clock::wall());
         tracing::warn!(
             service = service.name(),
             "instance {successor} takes the place of instance {replaced} in the descriptors"

@@ -249,6 +249,11 @@ pub(crate) const RECENT_SAMPLE_SECONDS: u64 = 30;
 /// The number of these samples that are kept. They span five minutes.
 pub(crate) const RECENT_SAMPLES_MAX: usize = 11;
 
+/// The most spans between samples that are kept of the old processes of upgrades. Only upgrades in
+/// quick succession leave more than [`RECENT_SAMPLES_MAX`].
+#[cfg(any(feature = "admin", test))]
+pub(crate) const RECENT_OLD_SPANS_MAX: usize = 64;
+
 /// A rate is taken from the newest sample that is at least this old.
 pub(crate) const RECENT_RATE_SECONDS_MIN: u64 = 5;
 

@@ -5,15 +5,18 @@
 //! | `registry` | the list of running services, which every core watches |
 //! | `added` | the services that are added and removed at run time |
 //! | `clients` | their authorized clients |
+//! | `counts`, `visits` | the sums of their counters, which outlast a reload |
 //! | `served`, `hostname_files` | each address's past protections; the files with addresses |
 //! | `handlers`, `onion_clients` | backends in the program; backends that are onion services |
 //! | `test_circuits` | the circuits of a program's test |
 
 pub(crate) mod added;
 pub(crate) mod clients;
+pub(crate) mod counts;
 pub(crate) mod handlers;
 pub(crate) mod hostname_files;
 pub(crate) mod onion_clients;
 pub mod registry;
 pub(crate) mod served;
 pub(crate) mod test_circuits;
+pub(crate) mod visits;

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use crate::cores::Cores;
 use crate::network::bootstrap::Bootstrap;
 use crate::network::stacks::Stacks;
+use crate::services::counts::AddressCounts;
 use crate::services::registry::ServiceShared;
 use crate::traffic::admission;
 use rustbalance_link::group::SpawnKind;
@@ -42,7 +43,7 @@ use crate::wiring::Components;
 pub(crate) fn full_status(components: &Components) -> FullStatus {
     let Components { cores, stacks, registry, .. } = components;
     let now = clock::now();
-    let served = registry.served();
+    let served = services_in_order(components);
     let mut status = FullStatus::default();
     status.version = env!("CARGO_PKG_VERSION").to_owned();
     status.pid = std::process::id();
@@ -63,7 +64,7 @@ pub(crate) fn full_status(components: &Components) -> FullStatus {
 
     status.circuits = stacks.circuits.to_string();
     status.single_onion = registry.common().is_single_onion;
-    let skew = served.iter().find_map(|shared| shared.publisher.borrow().clock_skew_ms);
+    let skew = served.iter().find_map(|(shared, _)| shared.publisher.borrow().clock_skew_ms);
     status.clock_skew_ms = skew.or_else(early_clock_skew_ms);
     status.consensus = stacks.consensus_times().map(consensus_status);
     status.network = network_status(cores, &components.bootstrap, stacks);
@@ -76,8 +77,8 @@ pub(crate) fn full_status(components: &Components) -> FullStatus {
 
     status.cluster = components.cluster.status();
     let missing_nodes = status.cluster.as_ref().and_then(ClusterStatus::missing_nodes);
-    for shared in &served {
-        status.services.push(service_status(components, shared, missing_nodes.as_ref()));
+    for (shared, counts) in &served {
+        status.services.push(service_status(components, shared, counts, missing_nodes.as_ref()));
     }
 
     // These are computed from the fields above.
@@ -85,6 +86,19 @@ pub(crate) fn full_status(components: &Components) -> FullStatus {
     capacity::add_limit(&mut status, components);
     serving::add_answers(&mut status, components);
     status
+}
+
+/// Returns the services with their counts: in the order of the configuration, then the others.
+fn services_in_order(components: &Components) -> Vec<(Arc<ServiceShared>, AddressCounts)> {
+    let config = Arc::clone(&components.config.borrow());
+    let mut served = components.registry.served_with_counts();
+    served.sort_by_cached_key(|(shared, _)| {
+        // After a reload, an older generation's `config` has the service's new name.
+        let name = shared.config.lock().settings.name.clone();
+        let place = config.services.iter().position(|service| service.settings.name == name);
+        place.unwrap_or(usize::MAX)
+    });
+    served
 }
 
 fn consensus_status(times: ConsensusTimes) -> ConsensusStatus {
@@ -217,6 +231,7 @@ fn service_state(
 fn service_status(
     components: &Components,
     shared: &Arc<ServiceShared>,
+    counts: &AddressCounts,
     missing_nodes: Option<&String>,
 ) -> ServiceStatus {
     let publisher = shared.publisher.borrow().clone();
@@ -235,16 +250,16 @@ fn service_status(
     status.reason = reason;
     status.summary =
         format!("Aggregating {published}/{wanted} Instances. Master Onion: {}", shared.onion);
-    status.instances = instances::of_service(components, shared);
+    status.instances = instances::of_service(components, shared, counts);
     status.descriptors = publisher.descriptors.iter().map(descriptor).collect();
     status.backends = shared.proxy.status();
     status.circuits = shared.proxy.circuits();
-    status.verification = verification_status(&publisher);
-    status.uploads = publisher.uploads;
+    status.verification = verification_status(&publisher, counts);
+    status.uploads = counts.uploads();
     status.next_publication_at = publisher.republish_at.map(wall_clock_time);
     status.vault = vault_status(&keys, &publisher.keys, components.cluster.key_advice(shared));
     status.hydra = components.hydra.status(shared);
-    status.pow = shared.service.pow.as_ref().map(|pow| pow.status());
+    status.pow = shared.service.pow.as_ref().map(|pow| counts.pow(pow.status()));
     status.roulette = components.cluster.roulette();
     status.roulette.relays_today = shared.service.table.relays_today() as u64;
     status.clients = shared.service.clients.list().map(|clients| clients_status(clients.len()));
@@ -267,12 +282,11 @@ fn clients_status(count: usize) -> ClientsStatus {
     status
 }
 
-fn verification_status(publisher: &PublisherStatus) -> VerificationStatus {
+fn verification_status(publisher: &PublisherStatus, counts: &AddressCounts) -> VerificationStatus {
     // The latest check, which has asked all HSDirs which descriptor they hold.
     let check = publisher.verification.as_ref();
     let hsdirs_with = |state| check.map_or(0, |check| check.count(state));
-    let mut status = VerificationStatus::default();
-    status.checks_total = check.map_or(0, |check| check.number);
+    let mut status = counts.verification();
     status.checked_at = check.map(|check| check.checked_at.clone());
     status.newest = hsdirs_with(HeldState::Newest);
     status.older = hsdirs_with(HeldState::Older);
@@ -280,10 +294,8 @@ fn verification_status(publisher: &PublisherStatus) -> VerificationStatus {
     status.unclaimed = hsdirs_with(HeldState::Unclaimed);
     status.nothing = hsdirs_with(HeldState::Nothing) + hsdirs_with(HeldState::Unreadable);
     status.unreachable = hsdirs_with(HeldState::Unreachable);
-    status.foreign_total = publisher.foreign_total;
     status.alarm = publisher.alarm.is_some();
-    // These two fields are about partial checks, which ask only some of the HSDirs.
-    status.looks_total = publisher.partial_checks_total;
+    // A partial check asks only some of the HSDirs.
     status.looked_at = publisher.partial_check_at.clone();
     status
 }

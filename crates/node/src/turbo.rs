@@ -186,8 +186,9 @@ impl Turbo {
                     }
                     Role::Published | Role::Standby => has_points,
                     // The instance needs no introduction points: it was replaced in a flood, or is
-                    // not chosen to keep points for this service.
-                    Role::Replaced | Role::Closed => true,
+                    // not chosen to keep points for this service. Its clients come through the
+                    // points of others.
+                    Role::Replaced | Role::Closed => shared.service.table.has_points(),
                 }
             };
             entry.stage() == Stage::Serves && served.iter().all(serves_generation)

@@ -33,6 +33,7 @@ use std::time::{Instant, SystemTime};
 
 use rustbalance_tor::engine::CircuitPreference;
 use rustbalance_types::clock;
+use rustbalance_types::counters::InstanceCounters;
 use rustbalance_types::role::Role;
 use rustbalance_types::stream::CircuitId;
 use rustbalance_types::sync::{Mutex, RwLock};
@@ -62,6 +63,8 @@ use crate::status::{Engine, ExternalState};
 pub struct InstanceTable {
     /// The local instances, sorted by number.
     locals: RwLock<Arc<[Arc<LocalInstance>]>>,
+    /// The totals of the local instances that were removed. Written under the lock of `locals`.
+    removed: InstanceCounters,
     /// The external instances, sorted by number, from `first_external` on.
     externals: RwLock<Arc<[Arc<ExternalInstance>]>>,
     /// The lowest number that an external instance may have.
@@ -123,6 +126,7 @@ impl InstanceTable {
         let external = |(number, config)| Arc::new(ExternalInstance::new(number, config));
         InstanceTable {
             locals: RwLock::default(),
+            removed: InstanceCounters::default(),
             externals: RwLock::new((first_external..).zip(externals).map(external).collect()),
             first_external,
             points_per_instance: usize::from(settings.intro_points_per_instance),
@@ -150,6 +154,13 @@ impl InstanceTable {
         Arc::clone(&self.locals.read())
     }
 
+    /// Returns the in-process instances, and the totals of those that were removed. Each instance
+    /// that the service has had is in exactly one of the two.
+    pub fn local_and_removed_instances(&self) -> (Arc<[Arc<LocalInstance>]>, InstanceCounters) {
+        let locals = self.locals.read();
+        (Arc::clone(&locals), self.removed.clone())
+    }
+
     pub(crate) fn local_instance(&self, number: usize) -> Option<Arc<LocalInstance>> {
         let locals = self.local_instances();
         let at = locals.binary_search_by_key(&number, |local| local.number()).ok()?;
@@ -170,10 +181,13 @@ impl InstanceTable {
             kept.cloned().unwrap_or_else(|| LocalInstance::new(entry))
         };
         let current: Arc<[Arc<LocalInstance>]> = entries.iter().map(local).collect();
-        *self.locals.write() = Arc::clone(&current);
-        self.choose_holders();
         let is_gone =
             |local: &&Arc<LocalInstance>| !current.iter().any(|other| Arc::ptr_eq(other, local));
+        let mut locals = self.locals.write();
+        *locals = Arc::clone(&current);
+        before.iter().filter(is_gone).for_each(|gone| self.removed.add_totals(&gone.counters));
+        drop(locals);
+        self.choose_holders();
         for gone in before.iter().filter(is_gone) {
             gone.set_alive(false);
             gone.circuits.end();

@@ -79,9 +79,9 @@ pub struct ClientListener {
     /// Closes a client's circuit; `None` if this process cannot close this listener's circuits.
     close: Option<Arc<CloseCircuit>>,
     counters: Arc<InstanceCounters>,
-    accepted_total: AtomicU64,
+    accepted_total: Arc<AtomicU64>,
     /// PROXY headers that were invalid or late.
-    headers_refused_total: AtomicU64,
+    headers_refused_total: Arc<AtomicU64>,
     /// Limits how often a failed accept is logged.
     accept_log_limit: Repeats,
     /// Limits how often a failure to open a core's socket is logged.
@@ -120,6 +120,18 @@ impl Prepared {
     #[must_use]
     pub fn closing_by(self, close: Option<Arc<CloseCircuit>>) -> Prepared {
         Prepared(ClientListener { close, ..self.0 })
+    }
+
+    /// Makes this listener go on with the counters of `old`, whose address it takes.
+    #[must_use]
+    pub fn continuing(self, old: Option<&ClientListener>) -> Prepared {
+        let Some(old) = old else { return self };
+        Prepared(ClientListener {
+            counters: Arc::clone(&old.counters),
+            accepted_total: Arc::clone(&old.accepted_total),
+            headers_refused_total: Arc::clone(&old.headers_refused_total),
+            ..self.0
+        })
     }
 
     /// Lets clients connect: renames a unix socket from its temporary path to the configured path.
@@ -179,8 +191,8 @@ impl ClientListener {
             find_proxy,
             close: None,
             counters: Arc::default(),
-            accepted_total: AtomicU64::new(0),
-            headers_refused_total: AtomicU64::new(0),
+            accepted_total: Arc::default(),
+            headers_refused_total: Arc::default(),
             accept_log_limit: Repeats::new(),
             open_log_limit: Repeats::new(),
             next_serial: AtomicU32::new(rand::random()),

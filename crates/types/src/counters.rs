@@ -230,6 +230,47 @@ impl InstanceCounters {
     }
 }
 
+/// Defines the methods that add one instance's counters to another's. A field that is in neither
+/// list does not compile.
+macro_rules! sums {
+    (totals: $($total:ident),*; gauges: $($gauge:ident),*;) => {
+        /// Adds the counts of `other` that only grow.
+        pub fn add_totals(&self, other: &InstanceCounters) {
+            let InstanceCounters { $($total,)* $($gauge: _,)* rendezvous_times } = other;
+            $(self.$total.fetch_add($total.load(Ordering::Relaxed), Ordering::Relaxed);)*
+            self.rendezvous_times.add(rendezvous_times);
+        }
+
+        /// Adds the present values of the gauges of `other`.
+        pub fn add_gauges(&self, other: &InstanceCounters) {
+            $(self.$gauge.fetch_add(other.$gauge.load(Ordering::Relaxed), Ordering::Relaxed);)*
+        }
+    };
+}
+
+impl InstanceCounters {
+    sums! {
+        totals: introductions_total, introductions_unpublished_total, introductions_invalid_total,
+            introductions_no_directory_total, introductions_panicked_total, replays_refused_total,
+            queue_full_total, handed_off_total, handed_to_nodes_total, handed_for_room_total,
+            rendezvous_total, rendezvous_failed_total, rendezvous_throttled_total,
+            rendezvous_given_up_total, rendezvous_turned_away_total, rendezvous_idle_closed_total,
+            streams_total, streams_refused_total, bytes_in_total, bytes_out_total;
+        gauges: introductions_waiting, rendezvous_open, rendezvous_young, rendezvous_building,
+            streams_open;
+    }
+}
+
+/// A clone has the present values, and does not follow later changes.
+impl Clone for InstanceCounters {
+    fn clone(&self) -> InstanceCounters {
+        let copy = InstanceCounters::default();
+        copy.add_totals(self);
+        copy.add_gauges(self);
+        copy
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;

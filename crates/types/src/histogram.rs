@@ -59,6 +59,14 @@ impl Histogram {
         self.sum_us.fetch_add(micros, Ordering::Relaxed);
     }
 
+    /// Counts all durations of `other` too.
+    pub(crate) fn add(&self, other: &Histogram) {
+        let rest = [(&self.longer, &other.longer), (&self.sum_us, &other.sum_us)];
+        for (sum, more) in self.counts.iter().zip(&other.counts).chain(rest) {
+            sum.fetch_add(more.load(Ordering::Relaxed), Ordering::Relaxed);
+        }
+    }
+
     /// Returns a snapshot of the counts.
     pub fn read(&self) -> Durations {
         let counts = self.counts.iter().chain([&self.longer]);

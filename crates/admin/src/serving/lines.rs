@@ -17,8 +17,8 @@ use tokio::net::unix::OwnedReadHalf;
 use zeroize::Zeroizing;
 
 use super::request_line::{RemoveRequest, RequestLine, encode};
-use super::revocations;
 use super::upgrade::{self, Succession};
+use super::{revocations, visits};
 use crate::{
     AdminCommand, AdminError, AdminErrorKind, Administered, InheritedService, ProbeCommand,
     SecretText, VaultCommand, limits,
@@ -79,6 +79,7 @@ pub(super) async fn answer(
         Ok(RequestLine::Revocations) => {
             return revocations::serve(BufReader::new(read), write, old).await;
         }
+        Ok(RequestLine::Visits) => return visits::serve(write, old).await,
         Err(error) => Err(AdminError::new(AdminErrorKind::Invalid, error)),
     };
     let text = answer.unwrap_or_else(|error| encode(json!({ "error": error.to_string() })));

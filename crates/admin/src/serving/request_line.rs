@@ -47,6 +47,8 @@ pub(super) enum RequestLine {
     Controllers,
     /// Accept the commands that the new process forwards; see [`super::revocations`].
     Revocations,
+    /// Keep sending the counts of visits to the new process; see [`super::visits`].
+    Visits,
 }
 
 #[derive(Serialize, Deserialize)]

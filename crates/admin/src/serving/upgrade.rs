@@ -130,6 +130,9 @@ pub trait Succession: Send + Sync + 'static {
 
     /// The connection that has brought `DrainCommand::KeepStreams` has closed.
     fn successor_ended(&self);
+
+    /// Returns this process's counts of the last minutes' visits, for the successor's status.
+    fn recent_visits(&self) -> serde_json::Value;
 }
 
 /// The terms that the old process offers to the new process in an upgrade.

@@ -3,37 +3,31 @@
 //! The control core stores a sample of the counters twice a minute. Each status is compared with
 //! the oldest sample, so a single `rustbalance status` shows the same figures as the dashboard. The
 //! data cores do no work for this.
+//!
+//! The visits are sampled as one sum for the process, which no reload and no change of Turbo
+//! lowers. After an upgrade, the old process's visits are added until they are five minutes old.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use rustbalance_config::{DASHBOARD_SERVICE, DASHBOARD_SOCKET};
-use rustbalance_status::failures::{instance_failures, service_failures, service_refusals};
 use rustbalance_status::view::guard_links;
-use rustbalance_status::{BackendStatus, FullStatus, RecentStatus, ServiceStatus};
+use rustbalance_status::{BackendStatus, FullStatus, RecentStatus};
 use rustbalance_types::clock;
 use rustbalance_types::histogram;
 use rustbalance_types::sync::Mutex;
+use serde::{Deserialize, Serialize};
 
 use crate::limits::{RECENT_RATE_SECONDS_MIN, RECENT_SAMPLE_SECONDS, RECENT_SAMPLES_MAX};
+use crate::services::registry::ServiceRegistry;
+use crate::services::visits::VisitCounts;
+use crate::traffic::listeners::Listeners;
 
-/// Names a counter, or the counts of a histogram. A `String` is a service's name, unless the
-/// variant says otherwise.
+/// Names a counter, or the counts of a histogram.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum SampledCounter {
-    Served(String),
-    /// The failures of an instance, by its number.
-    InstanceFailures(String, u16),
-    /// One of the counts of [`service_failures`], by its index.
-    ServiceFailures(String, usize),
-    /// One of the counts of [`service_refusals`], by its index.
-    ServiceRefusals(String, usize),
-    RefusedForMemory,
     CreatesRefused,
     Abandoned,
-    /// The times to a rendezvous of an instance, by its number.
-    Rendezvous(String, u16),
     /// The lag of a data core, by its number.
     Lag(u16),
     /// The milliseconds of CPU time of a data core, by its number.
@@ -49,14 +43,41 @@ enum SampledCounter {
 /// The values of all counters at one time.
 type CounterSample = BTreeMap<SampledCounter, Vec<u64>>;
 
+/// The counters and the visits since the start, at one time.
+struct TimedSample {
+    at: Instant,
+    counters: CounterSample,
+    visits: VisitCounts,
+}
+
+/// The visits between two samples, or since the last one.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct VisitSpan {
+    /// How long ago the span began.
+    age_ms: u64,
+    visits: VisitCounts,
+}
+
 /// The samples of the last five minutes. The control core writes them; any thread reads them.
-#[derive(Debug, Default)]
 pub(crate) struct RecentCounts {
+    registry: Arc<ServiceRegistry>,
+    listeners: Arc<Listeners>,
     /// At most [`RECENT_SAMPLES_MAX`], oldest first.
-    samples: Mutex<VecDeque<(Instant, CounterSample)>>,
+    samples: Mutex<VecDeque<TimedSample>>,
+    /// The spans that the old process of an upgrade has sent last, and when they arrived.
+    inherited: Mutex<Option<(Instant, Vec<VisitSpan>)>>,
 }
 
 impl RecentCounts {
+    pub(crate) fn new(registry: &Arc<ServiceRegistry>, listeners: &Arc<Listeners>) -> RecentCounts {
+        RecentCounts {
+            registry: Arc::clone(registry),
+            listeners: Arc::clone(listeners),
+            samples: Mutex::default(),
+            inherited: Mutex::default(),
+        }
+    }
+
     /// Stores a sample of `status()` at each interval, for as long as the future is polled.
     pub(crate) async fn watch(self: Arc<Self>, status: impl Fn() -> FullStatus) {
         loop {
@@ -69,26 +90,21 @@ impl RecentCounts {
     /// much of its capacity is used.
     pub(crate) fn add_figures(&self, status: &mut FullStatus, now: Instant) {
         let current = sample(status);
+        let spans = self.visit_spans(now);
         let samples = self.samples.lock();
-        let increase = increase_since(&current, samples.front().map(|(_, oldest)| oldest));
-        let mut recent = summary(&increase);
-        recent.seconds =
-            samples.front().map_or(0, |(at, _)| now.saturating_duration_since(*at).as_secs());
+        let increase = increase_since(&current, samples.front().map(|oldest| &oldest.counters));
+        status.recent = summary(&increase, &spans);
         let percentiles = |key: SampledCounter| histogram::percentiles(increase.get(&key)?);
         for service in &mut status.services {
             for backend in &mut service.backends {
-                let name = backend_name(&service.name, backend);
+                let name = backend_name(&service.onion, backend);
                 backend.recent_connect = percentiles(SampledCounter::Connect(name.clone()));
                 backend.recent_first_byte = percentiles(SampledCounter::FirstByte(name));
             }
         }
-        let services = status.services.iter().filter(|service| !is_dashboard(service));
-        // RFC 3339 timestamps sort as text in the order of their times.
-        recent.last_served_at = services.filter_map(|each| each.answers.last_at.clone()).max();
-        status.recent = recent;
         let age_min = Duration::from_secs(RECENT_RATE_SECONDS_MIN);
-        let base = samples.iter().rfind(|(at, _)| now.saturating_duration_since(*at) >= age_min);
-        let Some((at, before)) = base else { return };
+        let base = samples.iter().rfind(|old| now.saturating_duration_since(old.at) >= age_min);
+        let Some(TimedSample { at, counters: before, .. }) = base else { return };
         let seconds = now.saturating_duration_since(*at).as_secs_f64();
         let increase = increase_since(&current, Some(before));
         for link in &mut status.links {
@@ -100,13 +116,56 @@ impl RecentCounts {
         add_used_capacity(status, &increase, seconds);
     }
 
-    fn note(&self, status: &FullStatus, now: Instant) {
-        let current = sample(status);
+    /// Returns the visits of the last five minutes, of this process and of those that it has
+    /// replaced. This process's spans come first, the newest first.
+    pub(crate) fn visit_spans(&self, now: Instant) -> Vec<VisitSpan> {
+        let age_ms = |at: Instant| now.saturating_duration_since(at).as_millis() as u64;
+        let mut spans = Vec::new();
+        let mut end = self.visits();
+        for TimedSample { at, visits, .. } in self.samples.lock().iter().rev() {
+            spans.push(VisitSpan { age_ms: age_ms(*at), visits: end.since(visits) });
+            end = visits.clone();
+        }
+        if let Some((arrived, inherited)) = &*self.inherited.lock() {
+            let age_ms_max = RECENT_SAMPLES_MAX as u64 * RECENT_SAMPLE_SECONDS * 1000;
+            for mut span in inherited.iter().cloned() {
+                span.age_ms = span.age_ms.saturating_add(age_ms(*arrived));
+                if span.age_ms <= age_ms_max {
+                    spans.push(span);
+                } else if let Some(newest) = spans.first_mut() {
+                    // Only the time of the last visit outlasts the five minutes.
+                    let last_served_at = span.visits.last_served_at;
+                    newest.visits.add(&VisitCounts { last_served_at, ..VisitCounts::default() });
+                }
+            }
+        }
+        spans
+    }
+
+    /// Replaces the visits of the old process with `spans`, which it has sent just `now`.
+    #[cfg(any(feature = "admin", test))]
+    pub(crate) fn inherit(&self, mut spans: Vec<VisitSpan>, now: Instant) {
+        spans.truncate(crate::limits::RECENT_OLD_SPANS_MAX);
+        *self.inherited.lock() = Some((now, spans));
+    }
+
+    fn note(&self, status: &FullStatus, at: Instant) {
+        let (counters, visits) = (sample(status), self.visits());
         let mut samples = self.samples.lock();
         if samples.len() >= RECENT_SAMPLES_MAX {
             samples.pop_front();
         }
-        samples.push_back((now, current));
+        // A listener may have had clients before the first sample.
+        let visits = if samples.is_empty() { VisitCounts::default() } else { visits };
+        samples.push_back(TimedSample { at, counters, visits });
+    }
+
+    /// Returns the visits to this process since its start.
+    fn visits(&self) -> VisitCounts {
+        let mut visits = self.registry.visits();
+        visits.failed += self.listeners.streams_refused_total();
+        visits.failed += self.registry.common().overload.refused_total();
+        visits
     }
 }
 
@@ -129,20 +188,14 @@ fn add_used_capacity(status: &mut FullStatus, increase: &CounterSample, seconds:
         capacity.relays_mbit.map(|mbit| (bits / 1e4 / mbit as f64) as u64);
 }
 
-/// Whether this is the dashboard's own onion service, whose only client is the operator.
-fn is_dashboard(service: &ServiceStatus) -> bool {
-    service.name == DASHBOARD_SERVICE
-        && service.backends.iter().any(|backend| backend.address.ends_with(DASHBOARD_SOCKET))
-}
-
-fn backend_name(service: &str, backend: &BackendStatus) -> String {
-    format!("{service} {} {}", backend.virtual_port, backend.address)
+/// Names a backend by its service's address, which a reload cannot change.
+fn backend_name(onion: &str, backend: &BackendStatus) -> String {
+    format!("{onion} {} {}", backend.virtual_port, backend.address)
 }
 
 /// Returns the counters of `status`.
 fn sample(status: &FullStatus) -> CounterSample {
     let mut sample = CounterSample::new();
-    sample.insert(SampledCounter::RefusedForMemory, vec![status.memory.refused_total]);
     sample.insert(SampledCounter::CreatesRefused, vec![status.network.creates_refused_total]);
     sample.insert(SampledCounter::Abandoned, vec![status.answers_abandoned_total]);
     for core in &status.cores {
@@ -157,30 +210,10 @@ fn sample(status: &FullStatus) -> CounterSample {
     }
     for service in &status.services {
         for backend in &service.backends {
-            let name = backend_name(&service.name, backend);
+            let name = backend_name(&service.onion, backend);
             let connects = backend.connect_times.counts.clone();
             sample.insert(SampledCounter::Connect(name.clone()), connects);
             sample.insert(SampledCounter::FirstByte(name), backend.first_byte_times.counts.clone());
-        }
-        if is_dashboard(service) {
-            continue;
-        }
-        let name = || service.name.clone();
-        sample.insert(SampledCounter::Served(name()), vec![service.answers.answered_total]);
-        let failures = service_failures(status, service);
-        for (index, count) in failures.into_iter().enumerate() {
-            sample.insert(SampledCounter::ServiceFailures(name(), index), vec![count]);
-        }
-        for (index, count) in service_refusals(service).into_iter().enumerate() {
-            sample.insert(SampledCounter::ServiceRefusals(name(), index), vec![count]);
-        }
-        for instance in &service.instances {
-            let failures = vec![instance_failures(instance)];
-            sample.insert(SampledCounter::InstanceFailures(name(), instance.id), failures);
-            if let Some(times) = &instance.rendezvous_times {
-                sample
-                    .insert(SampledCounter::Rendezvous(name(), instance.id), times.counts.clone());
-            }
         }
     }
     sample
@@ -199,25 +232,23 @@ fn increase_since(current: &CounterSample, before: Option<&CounterSample>) -> Co
     increase
 }
 
-/// Adds up the increases of all services and cores.
-fn summary(increase: &CounterSample) -> RecentStatus {
+/// Adds up the visits of all spans, and the increases of the other counters.
+fn summary(increase: &CounterSample, spans: &[VisitSpan]) -> RecentStatus {
+    let mut visits = VisitCounts::default();
+    spans.iter().for_each(|span| visits.add(&span.visits));
     let mut recent = RecentStatus::default();
-    let mut rendezvous: Vec<u64> = Vec::new();
+    recent.seconds = spans.iter().map(|span| span.age_ms / 1000).max().unwrap_or(0);
+    recent.served = visits.served;
+    recent.failed = visits.failed;
+    recent.refused = visits.refused;
+    recent.rendezvous = histogram::percentiles(&visits.rendezvous);
+    recent.last_served_at = visits.last_served_at;
     let mut lags = Vec::new();
     for (key, counts) in increase {
         let total: u64 = counts.iter().sum();
         match key {
-            SampledCounter::Served(_) => recent.served += total,
-            SampledCounter::InstanceFailures(..)
-            | SampledCounter::ServiceFailures(..)
-            | SampledCounter::RefusedForMemory => recent.failed += total,
-            SampledCounter::ServiceRefusals(..) => recent.refused += total,
             SampledCounter::CreatesRefused => recent.creates_refused += total,
             SampledCounter::Abandoned => recent.abandoned += total,
-            SampledCounter::Rendezvous(..) => {
-                rendezvous.resize(rendezvous.len().max(counts.len()), 0);
-                rendezvous.iter_mut().zip(counts).for_each(|(sum, count)| *sum += *count);
-            }
             SampledCounter::Lag(_) => lags.push(histogram::percentiles(counts)),
             SampledCounter::Cpu(_)
             | SampledCounter::Link(_)
@@ -225,67 +256,9 @@ fn summary(increase: &CounterSample) -> RecentStatus {
             | SampledCounter::FirstByte(_) => {}
         }
     }
-    recent.rendezvous = histogram::percentiles(&rendezvous);
     recent.lag = lags.into_iter().flatten().max_by_key(|lag| lag.p99_ms.unwrap_or(u64::MAX));
     recent
 }
 
 #[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use rustbalance_status::FullStatus;
-    use rustbalance_types::clock;
-    use serde_json::json;
-
-    use super::RecentCounts;
-    use crate::limits::{RECENT_SAMPLE_SECONDS, RECENT_SAMPLES_MAX};
-
-    /// A status with these counts of streams; the first bytes took 1 ms (`fast`) or 5 ms (`slow`).
-    fn status(fast: u64, slow: u64, refused: u64) -> FullStatus {
-        let times = json!({ "bounds_ms": [1, 2, 5], "counts": [fast, 0, slow, 0], "sum_ms": 0 });
-        let instance = json!({ "id": 0, "engine": "arti", "state": "serving", "intro_points": 3,
-            "streams_refused_total": refused, "rendezvous_times": times });
-        let backend = json!({ "virtual": 80, "address": "127.0.0.1:1", "state": "up", "open": 0,
-            "failed_total": 0, "first_byte_times": times });
-        let service = json!({ "name": "main", "onion": "", "state": "ready", "summary": "",
-            "instances": [instance], "descriptors": [], "backends": [backend],
-            "answers": { "answered_total": fast + slow, "last_at": "2026-01-01T00:00:00Z" } });
-        let link = json!({ "stack": 0, "guard": 1, "number": 1, "bytes_in_total": 0,
-            "bytes_out_total": (fast + slow) * 300 });
-        let status = json!({ "version": "1", "turbo": true, "io": "uring", "links": [link],
-            "services": [service] });
-        rustbalance_status::testing::status(status)
-    }
-
-    #[test]
-    fn the_figures_are_those_since_the_oldest_sample_and_include_refused_streams() {
-        let counts = RecentCounts::default();
-        let mut now = clock::now();
-        counts.note(&status(0, 0, 0), now);
-        for _ in 0..RECENT_SAMPLES_MAX {
-            counts.note(&status(1000, 0, 7), now);
-            now += Duration::from_secs(RECENT_SAMPLE_SECONDS);
-        }
-        let mut latest = status(1000, 5, 22);
-        counts.add_figures(&mut latest, now);
-        let recent = &latest.recent;
-        assert_eq!((recent.seconds, recent.served, recent.failed), (330, 5, 15));
-        assert_eq!(recent.last_served_at.as_deref(), Some("2026-01-01T00:00:00Z"));
-        assert_eq!(recent.rendezvous.and_then(|times| times.median_ms), Some(5));
-        assert_eq!(latest.services[0].backends[0].recent_first_byte, recent.rendezvous);
-        assert_eq!(latest.links[0].bytes_out_per_second, Some(50));
-    }
-
-    #[test]
-    fn a_counter_that_has_begun_anew_counts_from_zero() {
-        let counts = RecentCounts::default();
-        let now = clock::now();
-        counts.note(&status(1000, 0, 7), now);
-        let mut latest = status(4, 0, 2);
-        counts.add_figures(&mut latest, now);
-        let recent = &latest.recent;
-        assert_eq!((recent.served, recent.failed), (4, 2));
-        assert_eq!(latest.links[0].bytes_out_per_second, None, "no time has passed");
-    }
-}
+mod tests;

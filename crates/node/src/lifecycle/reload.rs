@@ -309,26 +309,26 @@ mod tests {
         let commands: Vec<_> =
             all.iter().map(|generation| (generation.name(), generation.command())).collect();
         let serve = RunCommand::Serve;
-        let expected = [("a", RunCommand::Drain), ("b", serve), ("a", serve), ("new", serve)];
+        let expected = [("a", RunCommand::Drain), ("b", serve), ("new", serve), ("a", serve)];
         assert_eq!(commands, expected);
-        let replaced = all[3].take_control_part().expect("no publisher runs").replaces;
+        let replaced = all[2].take_control_part().expect("no publisher runs").replaces;
         assert!(replaced.len() == 1 && Arc::ptr_eq(&replaced[0], &all[1]));
         // The new generation shares the state of backends and circuits, which is reported only
         // once.
-        assert!(Arc::ptr_eq(&all[3].proxy, &all[1].proxy));
+        assert!(Arc::ptr_eq(&all[2].proxy, &all[1].proxy));
         assert_eq!(process.registry.one_per_proxy(|_| true).len(), 3);
         assert_eq!(
             process.registry.one_per_proxy(|generation| generation.name() == "new").len(),
             1
         );
-        assert!(all[2].take_control_part().expect("no publisher runs").replaces.is_empty());
+        assert!(all[3].take_control_part().expect("no publisher runs").replaces.is_empty());
 
         // Again before the first change has been published: both older generations are replaced.
         let changes = change(vec![keyed(at, "b", "new", 2)]);
         let expected =
             Changes { changed: names(&["new"]), removed: names(&["a"]), ..Changes::default() };
         assert_eq!(changes.expect("it serves"), expected);
-        let newest = process.registry.all().last().cloned().expect("a generation was added");
+        let newest = process.registry.generations(&all[1].onion).pop().expect("it is served");
         assert_eq!(newest.take_control_part().expect("no publisher runs").replaces.len(), 2);
     }
 

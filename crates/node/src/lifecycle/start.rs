@@ -12,6 +12,7 @@ use crate::change_lock::ChangeLock;
 use crate::cluster::Cluster;
 use crate::cores::Cores;
 use crate::daemons::{self, Daemons};
+use crate::health::recent::RecentCounts;
 use crate::hydra::Hydra;
 use crate::keys::vault::{Vault, sources};
 use crate::memory::{Memory, MemoryBudget};
@@ -278,6 +279,7 @@ fn make_components(
         Cluster::new(&config.cluster, receiving, &registry, &change_lock, &listeners, &vault);
     let in_force = watch::Sender::new(Arc::clone(config));
     let added = AddedServices::new(&registry, &change_lock, lifecycle.commands(), &in_force);
+    let recent = Arc::new(RecentCounts::new(&registry, &listeners));
     Ok(Components {
         vault,
         cluster: Arc::new(node.map_err(StartError::Cluster)?),
@@ -298,7 +300,7 @@ fn make_components(
         config_file: absolute_file(config),
         hostname_files: Arc::default(),
         events: Arc::default(),
-        recent: Arc::default(),
+        recent,
         control_events: broadcast::Sender::new(CONTROL_EVENTS_MAX),
         command: lifecycle.commands(),
     })

@@ -11,6 +11,7 @@
 //! | [`links`] | both | shares the links to relays |
 //! | [`ration`] | both | limits new circuits if the links are not shared |
 //! | [`revocations`] | both | revokes a client in both processes |
+//! | [`visits`] | the new process | counts the old process's clients in the status |
 //!
 //! `rustbalance_admin::upgrade` has the lines that the two processes exchange.
 //!
@@ -24,6 +25,7 @@ mod ration;
 mod revocations;
 mod take_over;
 mod version;
+mod visits;
 
 pub(crate) use rustbalance_admin::revocations::OldProcess;
 pub(crate) use rustbalance_admin::upgrade::Predecessor;

@@ -8,6 +8,7 @@
 //! A *configured* service is in the configuration. An *added* service is not: it was created at run
 //! time. [`ServiceRegistry::add`] puts services of both kinds into the registry.
 
+mod counting;
 #[cfg(test)]
 pub(crate) mod testing;
 
@@ -37,8 +38,10 @@ use rustbalance_types::sync::Mutex;
 use rustbalance_vault::ServiceKeys;
 use tokio::sync::watch;
 
+use self::counting::EndedCounts;
 use crate::list_tasks::for_each;
 use crate::run_command::RunCommand;
+use crate::services::counts::SwapRecord;
 use crate::services::onion_clients::OnionClients;
 use crate::services::served;
 use crate::services::test_circuits::TestCircuits;
@@ -93,6 +96,8 @@ pub struct ServiceShared {
     pub proxy: Arc<ServiceProxy>,
     /// The circuits of a program's test. All generations of one address share them.
     pub(crate) test_circuits: Arc<TestCircuits>,
+    /// Hydra's swaps of instances. All generations of one address share the record.
+    pub(crate) swaps: Arc<Mutex<SwapRecord>>,
     /// The address, `<56 characters>.onion`.
     pub onion: String,
     /// Whether the service was added at run time. Such a service has one generation, and no
@@ -190,6 +195,7 @@ impl ServiceShared {
             service,
             proxy,
             test_circuits: older.map_or_else(Arc::default, |old| Arc::clone(&old.test_circuits)),
+            swaps: older.map_or_else(Arc::default, |old| Arc::clone(&old.swaps)),
             onion,
             is_added,
             directory,
@@ -354,16 +360,17 @@ pub(crate) fn daemon_config(number: u16) -> ExternalConfig {
     ExternalConfig { engine: Engine::Ctor, label, address: None, weight: 1 }
 }
 
-/// The running services, in the order in which they entered the registry.
+/// The running services, the oldest first. A new generation stands behind the one that it replaces.
 pub struct ServiceRegistry {
     current: watch::Sender<Vec<Arc<ServiceShared>>>,
+    ended: Mutex<EndedCounts>,
     common: Common,
 }
 
 impl ServiceRegistry {
     /// Create an empty registry, whose services will share `common`.
     pub fn new(common: Common) -> ServiceRegistry {
-        ServiceRegistry { current: watch::channel(Vec::new()).0, common }
+        ServiceRegistry { current: watch::channel(Vec::new()).0, ended: Mutex::default(), common }
     }
 
     /// The state that all services share.
@@ -510,9 +517,13 @@ impl ServiceRegistry {
             let keys = Arc::clone(&shared.keys.borrow());
             shared.service.inherit_points(older.as_deref(), &shared.directory, shared.mask, &keys);
         }
-        if !services.is_empty() {
-            self.current.send_modify(|current| current.extend(services));
-        }
+        self.current.send_if_modified(|current| {
+            for new in &services {
+                let older = current.iter().rposition(|old| Arc::ptr_eq(&old.proxy, &new.proxy));
+                current.insert(older.map_or(current.len(), |older| older + 1), Arc::clone(new));
+            }
+            !services.is_empty()
+        });
     }
 
     /// Close the introduction points of removed services, and erase the stored introduction points
@@ -547,11 +558,6 @@ impl ServiceRegistry {
             let written = served::record(&shared.directory, settings, link_route, &shared.onion);
             shared.is_recorded.store(written.is_ok(), Ordering::Relaxed);
         }
-    }
-
-    /// Remove a service that has ended.
-    pub fn remove(&self, ended: &Arc<ServiceShared>) {
-        self.current.send_modify(|current| current.retain(|shared| !Arc::ptr_eq(shared, ended)));
     }
 
     /// Call `make_task` for each service when it enters the registry, and run the returned future.

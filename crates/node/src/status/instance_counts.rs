@@ -2,10 +2,12 @@
 //!
 //! A draining instance is in both counts until clients get descriptors without it. A standby
 //! instance or a replaced instance is in neither count. An instance that is not meant to have
-//! points counts as published while it runs, and descriptors lead to this machine.
+//! points counts as published while it runs, and descriptors lead to this machine. An instance
+//! that has lost all its points is not counted as published, even if descriptors still list them.
 
 use std::collections::BTreeSet;
 
+use rustbalance_onion::instance_table::LocalInstance;
 use rustbalance_onion::status::{LiveDescriptor, PublisherStatus};
 use rustbalance_onion::{ExternalInstance, Service};
 use rustbalance_status::Engine;
@@ -64,14 +66,15 @@ fn weight(external: &ExternalInstance) -> usize {
 fn listed_in(service: &Service, descriptor: &LiveDescriptor) -> usize {
     let locals = service.table.local_instances();
     let externals = service.table.external_instances();
+    let is_reached =
+        |local: &LocalInstance| is_selected(service, local.role()) && !local.points().is_empty();
     let count = |number: usize| {
         if let Some(local) = locals.iter().find(|local| local.number() == number) {
-            let stays = local.entry.stage() == Stage::Serves && is_selected(service, local.role());
-            return usize::from(stays);
+            return usize::from(local.entry.stage() == Stage::Serves && is_reached(local));
         }
         match externals.iter().find(|external| external.number == number) {
             Some(external)
-                if external.leaves() || !service.table.is_external_selected(external) =>
+                if external.leaves() || external.points().is_empty() || !service.table.is_external_selected(external) =>
             {
                 0
             }
@@ -82,7 +85,7 @@ fn listed_in(service: &Service, descriptor: &LiveDescriptor) -> usize {
     let numbers: BTreeSet<usize> = descriptor.instances().collect();
     let leads_here = locals
         .iter()
-        .any(|local| numbers.contains(&local.number()) && is_selected(service, local.role()));
+        .any(|local| numbers.contains(&local.number()) && is_reached(local));
     let without_points = if leads_here { service.table.serving_without_points() } else { 0 };
     numbers.into_iter().map(count).sum::<usize>() + without_points
 }

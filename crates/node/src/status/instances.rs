@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use crate::services::counts::AddressCounts;
 use crate::services::registry::ServiceShared;
 use rustbalance_link::group::SpawnKind;
 use rustbalance_onion::instance_table::LocalInstance;
@@ -10,7 +11,7 @@ use rustbalance_onion::status::ExternalState;
 use rustbalance_onion::{ExternalInstance, Service};
 use rustbalance_runtime::CoreId;
 use rustbalance_status::{
-    Engine, InstanceRole, InstanceState, InstanceStatus, ListenStatus, counted_instance,
+    Engine, InstanceRole, InstanceState, InstanceStatus, ListenStatus,
 };
 use rustbalance_types::clock::{self, rfc3339};
 use rustbalance_types::role::Role;
@@ -21,12 +22,13 @@ use crate::wiring::Components;
 pub(super) fn of_service(
     components: &Components,
     shared: &Arc<ServiceShared>,
+    counts: &AddressCounts,
 ) -> Vec<InstanceStatus> {
     let draining = components.command.borrow().is_draining();
     let locals = shared.service.table.local_instances();
     let externals = shared.service.table.external_instances();
     let local_statuses =
-        locals.iter().map(|local| local_status(components, shared, local, draining));
+        locals.iter().map(|local| local_status(components, shared, local, counts, draining));
     // Other nodes report their own instances.
     let external_statuses = externals
         .iter()
@@ -43,11 +45,11 @@ fn local_status(
     components: &Components,
     shared: &Arc<ServiceShared>,
     local: &Arc<LocalInstance>,
+    counts: &AddressCounts,
     draining: bool,
 ) -> InstanceStatus {
     let cores = &components.cores;
     let entry = &local.entry;
-    let counters = &local.counters;
     // A stopping process keeps its list of points after it has closed them.
     let has_closed_points = draining && !local.keeps_points();
     let points = if has_closed_points { 0 } else { local.points().len() as u64 };
@@ -57,7 +59,7 @@ fn local_status(
         InstanceState::Draining
     } else if local.is_alive() && has_needed_points {
         InstanceState::Serving
-    } else if !local.is_alive() && counters.introductions_total() > 0 {
+    } else if !local.is_alive() && local.counters.introductions_total() > 0 {
         InstanceState::Failed
     } else {
         InstanceState::Starting
@@ -66,7 +68,7 @@ fn local_status(
         cores.group.spawn_counts().into_iter().find(|count| {
             count.kind == SpawnKind::Circuit && count.core == CoreId::data(entry.core)
         });
-    let mut status = counted_instance(counters);
+    let mut status = counts.instance(entry);
     status.id = entry.number;
     status.engine = Engine::Arti;
     status.core = Some(entry.core);

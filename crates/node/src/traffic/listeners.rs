@@ -10,6 +10,7 @@ use rustbalance_proxy::config::{BackendAddress, ListenConfig};
 use rustbalance_proxy::handoff::Handoff;
 use rustbalance_proxy::listener::{ClientListener, FindProxy, ListenerError, Occupied, Prepared};
 use rustbalance_proxy::passed::PassedSockets;
+use rustbalance_types::sync::Mutex;
 use tokio::sync::watch;
 
 use crate::daemons::Daemons;
@@ -19,6 +20,9 @@ use crate::services::registry::ServiceRegistry;
 pub struct Listeners {
     /// The listeners that accept connections.
     current: watch::Sender<Vec<Arc<ClientListener>>>,
+    /// The streams that listeners have refused at addresses where none listens any more. Locked
+    /// while `current` changes.
+    ended_refused_total: Mutex<u64>,
     /// Decides which core serves a connection.
     pub(crate) handoff: Arc<Handoff>,
     /// Already bound sockets that were passed in at the start.
@@ -47,6 +51,7 @@ impl Listeners {
     ) -> Listeners {
         Listeners {
             current: watch::channel(Vec::new()).0,
+            ended_refused_total: Mutex::default(),
             handoff: Handoff::new(cores),
             sockets,
             registry: Arc::clone(registry),
@@ -69,9 +74,15 @@ impl Listeners {
         self.current.borrow().iter().map(|listener| listener.config().clone()).collect()
     }
 
+    /// The streams that all listeners have refused since the start of the process.
+    pub(crate) fn streams_refused_total(&self) -> u64 {
+        let ended = self.ended_refused_total.lock();
+        *ended + self.all().iter().map(|each| each.status().streams_refused_total).sum::<u64>()
+    }
+
     /// Stop accepting connections.
     pub fn end(&self) {
-        self.current.send_replace(Vec::new()).iter().for_each(|listener| listener.end());
+        self.replace(Vec::new()).iter().for_each(|listener| listener.end());
     }
 
     /// Accept connections on the calling data core, for as long as the future is polled.
@@ -114,8 +125,9 @@ impl Listeners {
         let registry = Arc::clone(&self.registry);
         // Finds the proxy of the named service, for a new connection.
         let find_proxy: Arc<FindProxy> = Arc::new(move |service: &str| {
-            // Memory is short: new connections are refused, as at introduction points.
-            if registry.common().overload.refuses() {
+            // Memory is short: new connections are refused, as at introduction points. The
+            // listener counts them.
+            if registry.common().overload.is_short() {
                 return None;
             }
             // `served` lacks a service that was renamed or that drains. So also search
@@ -139,6 +151,7 @@ impl Listeners {
         let mut next_number =
             existing.iter().map(|listener| listener.number() + 1).max().unwrap_or(0);
         let plan_one = |config: &ListenConfig| -> Result<PlannedListener, ListenerError> {
+            let earlier = existing.iter().find(|old| old.config().address == config.address);
             // A listener whose socket file is gone, or was replaced by another process, has to be
             // bound again.
             let mut existing = existing.iter().filter(|listener| listener.is_in_place());
@@ -169,7 +182,8 @@ impl Listeners {
                 Arc::clone(&find_proxy),
             )?;
             let close_circuit = self.daemons.closer(&config.address);
-            Ok(PlannedListener::New(Box::new(prepared.closing_by(close_circuit))))
+            let prepared = prepared.closing_by(close_circuit).continuing(earlier.map(Arc::as_ref));
+            Ok(PlannedListener::New(Box::new(prepared)))
         };
         configs.iter().map(plan_one).collect()
     }
@@ -205,8 +219,21 @@ impl Listeners {
         let changed = existing.len() != current.len()
             || existing.iter().any(|listener| is_removed(&listener));
         existing.iter().filter(is_removed).for_each(|listener| listener.end());
-        self.current.send_replace(current);
+        self.replace(current);
         (changed, errors)
+    }
+
+    /// Makes `listeners` the current ones, and returns those from before.
+    fn replace(&self, listeners: Vec<Arc<ClientListener>>) -> Vec<Arc<ClientListener>> {
+        let mut ended_refused_total = self.ended_refused_total.lock();
+        let before = self.current.send_replace(listeners.clone());
+        for old in &before {
+            // A listener at the same address goes on with the counters.
+            if listeners.iter().all(|new| new.config().address != old.config().address) {
+                *ended_refused_total += old.status().streams_refused_total;
+            }
+        }
+        before
     }
 
     /// Bind all listeners again, even at addresses where another process listens. If a listener

@@ -126,6 +126,7 @@ pub struct Swaps {
     /// The origin of the times that `rate_limit` uses. Set at its first use.
     started_at: Option<Instant>,
     /// The number of swaps so far.
+    #[cfg(test)]
     total: u64,
     /// Whether the cluster has published this node's current points. Cleared when the points are
     /// withdrawn because another node has replaced this one.
@@ -140,6 +141,7 @@ impl Default for Swaps {
             withdrawn: Vec::new(),
             rate_limit,
             started_at: None,
+            #[cfg(test)]
             total: 0,
             was_published: false,
         }
@@ -147,11 +149,6 @@ impl Default for Swaps {
 }
 
 impl Swaps {
-    /// Swaps so far.
-    pub fn total(&self) -> u64 {
-        self.total
-    }
-
     /// Returns the role changes to apply now, and the service's state. `standing` says whether the
     /// cluster publishes this node's points.
     pub fn poll(
@@ -211,7 +208,10 @@ impl Swaps {
         let successor = self.check(number, locals, rules, now)?;
         let elapsed = self.elapsed(now);
         self.rate_limit.note(elapsed);
-        self.total += 1;
+        #[cfg(test)]
+        {
+            self.total += 1;
+        }
         self.withdrawn.push(Withdrawn {
             number,
             successor: Some(successor),

@@ -102,6 +102,10 @@ impl Succession for Old {
     }
 
     fn successor_ended(&self) {}
+
+    fn recent_visits(&self) -> serde_json::Value {
+        serde_json::json!([])
+    }
 }
 
 /// What the old process answers to these lines, after which the connection ends, and what was

@@ -20,6 +20,7 @@ use rustbalance_link::handover;
 use rustbalance_onion::service::permit::Reason;
 use rustbalance_runtime as runtime;
 use rustbalance_tor::GuardShare;
+use rustbalance_types::clock;
 use rustbalance_types::sync::Mutex;
 use rustbalance_vault::{ServiceKeys, control_port};
 use tokio::sync::watch;
@@ -120,6 +121,10 @@ impl Succession for HandOverHandler {
 
     fn successor_ended(&self) {
         old_streams::obey(&self.process, DrainCommand::SuccessorEnded);
+    }
+
+    fn recent_visits(&self) -> serde_json::Value {
+        serde_json::json!(self.process.components.recent.visit_spans(clock::now()))
     }
 
     fn release_state_dir(&self) -> Result<(), SuccessionError> {

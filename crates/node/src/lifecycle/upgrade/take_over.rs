@@ -12,12 +12,14 @@ use futures::future::join_all;
 use rustbalance_admin::DrainCommand;
 use rustbalance_admin::revocations::OldProcess;
 use rustbalance_admin::upgrade::{Predecessor, Successor};
+use rustbalance_admin::visits::OldVisits;
+use rustbalance_runtime as runtime;
 use rustbalance_tor::{GuardShare, network};
 use rustbalance_types::{circuit_number, clock};
 use tokio::time::{sleep, timeout};
 
 use super::links::{self, BorrowedLinks};
-use super::{commands, old_streams, ration, revocations};
+use super::{commands, old_streams, ration, revocations, visits};
 use crate::lifecycle::context::ProcessContext;
 use crate::lifecycle::machine::LifecycleMachine;
 use crate::lifecycle::steps::{StartAction, StartStep, StepOutcome};
@@ -64,6 +66,9 @@ impl TakeOver {
     /// the reason.
     pub(crate) async fn run(&self, predecessor: Predecessor) -> String {
         self.process.progress.send_modify(|progress| progress.takes_over = true);
+        // The admin socket is still the old process's.
+        let old_visits = OldVisits::ask(&self.process.config.admin_socket());
+        runtime::spawn(visits::follow(old_visits, Arc::clone(&self.process.components.recent)));
         let result = tokio::select! {
             biased;
             error = self.watch_old_process() => Err(error),

@@ -114,7 +114,7 @@ fn a_flooded_instance_goes_when_its_standby_is_published_and_stands_by_with_fres
     world.pass();
     assert_eq!(world.with(Role::Closed), [1]);
     assert_eq!(world.pass_all(2), HydraState::Calm);
-    assert_eq!((world.with(Role::Standby), world.swaps.total()), (vec![1], 1));
+    assert_eq!((world.with(Role::Standby), world.swaps.total), (vec![1], 1));
 }
 
 #[test]
@@ -301,9 +301,9 @@ fn swaps_of_a_follower(per_hour: u32) -> Vec<u64> {
     world.pass();
     let (mut begun, mut exhausted) = (Vec::new(), 0);
     for second in 0..5400 {
-        let before = world.swaps.total();
+        let before = world.swaps.total;
         exhausted += u32::from(world.pass() == HydraState::Exhausted);
-        if world.swaps.total() > before {
+        if world.swaps.total > before {
             begun.push(second);
         }
         // It follows to the next instance; the last one has recovered.

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, SystemTime};
 
-use rustbalance_status::failures::{instance_failures, service_failures};
+use rustbalance_status::failures::{instance_failures, listener_failures, service_failures};
 use rustbalance_status::{CoreStatus, FullStatus, InstanceStatus, ServiceStatus};
 
 use super::node_history::{NodeCondition, NodeHistory, NodeRow};
@@ -213,7 +213,7 @@ impl History {
                 continue;
             }
             let mut history = previous.remove(&service.name).unwrap_or_default();
-            let failures: u64 = service_failures(status, service).iter().sum();
+            let failures = service_failures(service) + listener_failures(status, service);
             let service_increase = history.record(service, failures, &status.cores, elapsed);
             history.series.add(&service_increase, new_minutes);
             increase.add(&service_increase);

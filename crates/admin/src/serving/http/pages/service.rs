@@ -77,6 +77,8 @@ fn last_served(answers: &AnswersStatus, now: SystemTime) -> Markup {
 fn heading(view: &PageView<'_>, service: &ServiceStatus, index: usize) -> Markup {
     let serving =
         service.instances.iter().filter(|instance| instance.state == InstanceState::Serving);
+    let staying =
+        service.instances.iter().filter(|instance| instance.state != InstanceState::Draining);
     let streams = service.instances.iter().filter_map(|instance| instance.streams_open).sum();
     let rates = service
         .instances
@@ -86,7 +88,7 @@ fn heading(view: &PageView<'_>, service: &ServiceStatus, index: usize) -> Markup
     html! {
         h2 id={ "service-" (index) } { (service.name) }
         (label(service_label(service.state, !service.serving.serves())))
-        span .fact { (serving.count()) "/" (plural(service.instances.len() as u64, "instance")) }
+        span .fact { (serving.count()) "/" (plural(staying.count() as u64, "instance")) }
         span .fact { (plural(streams, "stream")) }
         span .fact { (byte_rate(Some(bytes_out))) " to clients" }
         @if view.status.services.len() > 1 { code .fact { (service.onion) } }
