@@ -132,7 +132,7 @@ pub mod status {
         HydraMode, HydraState, HydraStatus, InstanceRole, InstanceState, InstanceStatus, KeyOnDisk,
         KeysKind, KeysState, LinkStatus, ListenStatus, LookUpsStatus, MemoryStatus, NetworkStatus,
         NodeRole, NodeState, NodeStatus, NodesHydraStatus, PortServingStatus, PowStatus,
-        Protection, RecentStatus, RouletteLevel, RouletteState, RouletteStatus, SelectionEvent,
+        Protection, RecentStatus, ReloadStatus, RouletteLevel, RouletteState, RouletteStatus, SelectionEvent,
         SelectionEventKind, SelectionReason, ServiceState, ServiceStatus, ServingLevel,
         ServingStatus, ServingStep, TurboStatus, UploadCounts, VaultStatus, VerificationStatus,
     };

@@ -439,6 +439,31 @@ tests:
               summary: The disk of the state directory on a is full
               runbook: docs/monitoring.md#rustbalancediskfull
 
+  - name: a reload that has failed, and one that needs a restart; b is mended in time
+    interval: 1m
+    input_series:
+      - {series: 'rustbalance_reload_failed{instance="a"}', values: '0x3 1x70'}
+      - {series: 'rustbalance_reload_failed{instance="b"}', values: '0x3 1x5 0x64'}
+      - {series: 'rustbalance_restart_pending{instance="a"}', values: '0x3 1x70'}
+      - {series: 'rustbalance_restart_pending{instance="b"}', values: '0x3 1x50 0x19'}
+    alert_rule_test:
+      - {alertname: RustBalanceReloadFailed, eval_time: 13m}
+      - alertname: RustBalanceReloadFailed
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: The last reload on a has failed
+              runbook: docs/monitoring.md#rustbalancereloadfailed
+      - {alertname: RustBalanceRestartPending, eval_time: 63m}
+      - alertname: RustBalanceRestartPending
+        eval_time: 65m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: A changed setting on a waits for a restart
+              runbook: docs/monitoring.md#rustbalancerestartpending
+
   - name: credentials while no node has the master key open
     interval: 1m
     input_series:

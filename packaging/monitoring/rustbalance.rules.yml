@@ -235,6 +235,22 @@ groups:
           summary: "RustBalance on {{ $labels.instance }} refuses new clients: memory is short"
           runbook: docs/monitoring.md#rustbalancerefusesclients
 
+      - alert: RustBalanceReloadFailed
+        expr: rustbalance_reload_failed == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The last reload on {{ $labels.instance }} has failed"
+          runbook: docs/monitoring.md#rustbalancereloadfailed
+
+      - alert: RustBalanceRestartPending
+        expr: rustbalance_restart_pending == 1
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "A changed setting on {{ $labels.instance }} waits for a restart"
+          runbook: docs/monitoring.md#rustbalancerestartpending
+
       - alert: RustBalanceDiskFull
         expr: rustbalance_disk_full == 1
         for: 2m

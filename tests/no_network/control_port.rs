@@ -164,7 +164,7 @@ fn a_controller_is_told_of_the_socks_port_the_start_and_the_log() {
     assert!(!controller.ask("GETINFO status/bootstrap-phase").contains("PROGRESS=100"));
     assert_eq!(controller.ask("SETEVENTS NOTICE WARN ERR"), "250 OK\r\n");
     process.signal(nix::sys::signal::Signal::SIGHUP);
-    assert!((0..100).any(|_| controller.reply().contains("SIGHUP")));
+    assert!((0..100).any(|_| controller.reply().contains("reload: ")));
 }
 
 /// The addresses in the status, without `.onion`.

@@ -340,7 +340,7 @@ fn sighup_sigusr1_and_sigxfsz_do_not_end_it() {
     process.signal(Signal::SIGXFSZ);
     process.signal(Signal::SIGHUP);
     process.wait_for("it says what SIGHUP does", |process| {
-        process.read("err").contains("SIGHUP").then_some(())
+        process.read("err").contains("reload: ").then_some(())
     });
     assert!(process.status().is_some(), "{}", process.read("err"));
 }
@@ -499,7 +499,7 @@ fn a_reload_during_the_start_does_not_tell_systemd_that_it_is_ready() {
     });
     let mut process = Process::spawn(&place, command);
     process.signal(Signal::SIGHUP);
-    process.wait_for("it reloads", |process| process.read("err").contains("SIGHUP").then_some(()));
+    process.wait_for("it reloads", |process| process.read("err").contains("reload: ").then_some(()));
     process.signal(Signal::SIGTERM);
     let told = reading.join().expect("no panic");
     assert!(told.contains("STATUS=") && !told.contains("READY=1"), "{told}");

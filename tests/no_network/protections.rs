@@ -214,5 +214,5 @@ fn neither_a_reload_nor_an_upgrade_replaces_an_address_with_a_new_key() {
     configure(&place, "", "name = 'wiki'");
     assert_refused(&command(&place, "reload"), "state/wiki.key` first");
     assert_eq!(run(&place, "key new state/wiki.key").code, 0);
-    assert!(command(&place, "reload").out.contains("\"wiki\" comes"));
+    assert!(command(&place, "reload").out.contains("\"wiki\" is added"));
 }

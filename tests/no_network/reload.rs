@@ -1,5 +1,6 @@
 //! `rustbalance reload` says what was applied, what needs a restart, and what is wrong.
 
+use serde_json::json;
 use support::program::{NO_NETWORK, Place};
 use support::running::Process;
 
@@ -20,13 +21,13 @@ fn a_reload_reports_each_change_and_a_wrong_file_changes_nothing() {
     let backend = format!("backends = ['unix:{}']", place.path("app.sock").display());
     configure("drain_s = 7\nlog.level = 'warn'", &backend);
     let answer = reload();
-    let expected = "applied: service \"main\" has other ports or backends\napplied: [log] level\n\
+    let expected = "applied: service \"main\" has new ports or backends\napplied: [log] level\n\
                     drain_s: the change takes effect after a restart\n";
     assert_eq!((answer.code, answer.out.as_str()), (0, expected), "{answer:?}");
     assert!(reload().out.starts_with("drain_s: "), "the restart is still due");
 
     configure("log.level = 'warn'", &format!("{backend}\n[service.clients]\npublic = true"));
-    assert_eq!(reload().out, "applied: service \"main\" has other settings\n");
+    assert_eq!(reload().out, "applied: service \"main\" has new settings\n");
 
     configure("ctor.instances = 1", &backend);
     let answer = reload().out;
@@ -49,4 +50,41 @@ fn a_reload_reports_each_change_and_a_wrong_file_changes_nothing() {
     });
     drop(occupied);
     assert!(reload().out.contains("applied: listeners"));
+}
+
+#[test]
+fn the_status_shows_a_failed_reload_and_a_pending_restart_until_they_are_mended() {
+    let place = Place::new();
+    let configure = |top: &str, names: &[&str]| {
+        let port = "[[service.port]]\nvirtual = 80\nhello = true\n";
+        let tables = names.iter().map(|name| format!("[[service]]\nname = '{name}'\n{port}"));
+        let tables: String = tables.collect();
+        place.configure(&format!("state_dir = 'state'\n{top}\n{tables}{NO_NETWORK}"));
+    };
+    let run = |command: &str| place.rustbalance(&[command, "--socket", "state/admin.sock"]);
+    configure("", &["b"]);
+    let process = Process::start(&place);
+    let reload = |top: &str, names: &[&str], code: i32| {
+        configure(top, names);
+        let answer = run("reload");
+        assert_eq!(answer.code, code, "{answer:?}");
+        process.status().expect("it answers")
+    };
+    let clean = json!({ "failed_at": null, "problem": null, "needs_restart": [] });
+
+    let status = reload("drain_s = 7\nctor.instances = 1", &["b"], 0)["reload"].take();
+    assert_eq!(status["needs_restart"], json!(["drain_s", "[ctor] instances"]));
+    // The first file cannot be read, and the process refuses the second.
+    for (top, cause) in [("drain = 7", "rustbalance.toml:2"), ("vault.memory = 'require'", "[vault]")]
+    {
+        let failed = reload(top, &["b"], 78)["reload"].take();
+        assert!(failed["failed_at"].is_string(), "{failed}");
+        assert!(failed["problem"].as_str().is_some_and(|text| text.contains(cause)), "{failed}");
+        assert_eq!(failed["needs_restart"], status["needs_restart"]);
+    }
+
+    // A new service gets its place in the configuration.
+    let status = reload("", &["a", "b"], 0);
+    assert_eq!(status["reload"], clean);
+    assert_eq!([0, 1].map(|place| &status["services"][place]["name"]), ["a", "b"]);
 }

@@ -103,7 +103,7 @@ fn a_signal_in_the_first_moments_waits_until_it_is_served() {
         }
         process.signal(Signal::SIGHUP);
         process.wait_for("it says what SIGHUP does", |process| {
-            process.read("err").contains("SIGHUP").then_some(())
+            process.read("err").contains("reload: ").then_some(())
         });
         process.wait_for("it goes on", |process| process.status());
     }

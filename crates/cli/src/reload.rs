@@ -81,9 +81,9 @@ impl Reloader<'_> {
         let mut answer = ReloadAnswer::default();
         if let Err(problems) = self.apply(running, &mut answer) {
             if answer.is_transient {
-                warn(&"SIGHUP: the configuration cannot be applied now; reload again later");
+                warn(&"reload: the configuration cannot be applied now; reload again later");
             } else {
-                warn(&"SIGHUP: the configuration is wrong, and nothing has changed");
+                warn(&"reload: the configuration is wrong, and nothing has changed");
             }
             problems.iter().for_each(|problem| warn(problem));
             answer.problems = problems;
@@ -94,19 +94,19 @@ impl Reloader<'_> {
     fn apply(&mut self, running: &Running, answer: &mut ReloadAnswer) -> Result<(), Vec<String>> {
         let mut notify = |notice: Notice| {
             answer.notices.push(notice.to_string());
-            logging::notice("SIGHUP: ", &notice);
+            logging::notice("reload: ", &notice);
         };
         let config =
-            self.load().inspect_err(|_| binary::revoke_withdrawn_clients(running, &mut notify))?;
+            self.load().inspect_err(|problems| binary::refuse_reload(running, problems, &mut notify))?;
         let changes = running.reconfigure(&config, notify).map_err(|error| {
             answer.is_transient = error.is_transient();
             error.problems().to_vec()
         })?;
         logging::set_level(&config.log);
         answer.applied = service_changes(&changes, &self.in_force, &config);
-        answer.applied.iter().for_each(|change| inform(&format_args!("SIGHUP: {change}")));
+        answer.applied.iter().for_each(|change| inform(&format_args!("reload: {change}")));
         inform(
-            &"SIGHUP: services, listeners and the log's level are as the configuration says now",
+            &"reload: services, listeners and the log's level are as the configuration says now",
         );
         let keys = restart::applied(&self.in_force, &config).into_iter();
         answer.applied.extend(keys.filter(|key| !changes.deferred.contains(key)));
@@ -126,8 +126,8 @@ impl Reloader<'_> {
 fn service_changes(changes: &Changes, old: &FullConfig, new: &FullConfig) -> Vec<String> {
     let Changes { added, changed, removed, listeners, .. } = changes;
     let mut lines = Vec::new();
-    for (names, verb) in [(added, "comes"), (changed, "changes"), (removed, "goes")] {
-        lines.extend(names.iter().map(|name| format!("service {name:?} {verb}")));
+    for (names, change) in [(added, "is added"), (changed, "has new settings"), (removed, "is removed")] {
+        lines.extend(names.iter().map(|name| format!("service {name:?} {change}")));
     }
     for service in &new.services {
         // Every field is named, so none can change without a line. `changes` covers `settings`.
@@ -148,7 +148,7 @@ fn service_changes(changes: &Changes, old: &FullConfig, new: &FullConfig) -> Vec
         let before = old.services.iter().find(|before| before.settings.name == *name);
         let Some(before) = before else { continue };
         if before.ports != *ports {
-            lines.push(format!("service {name:?} has other ports or backends"));
+            lines.push(format!("service {name:?} has new ports or backends"));
         }
         let differs = before.circuit_limits != *circuit_limits
             || before.key_path != *key_path
@@ -158,9 +158,9 @@ fn service_changes(changes: &Changes, old: &FullConfig, new: &FullConfig) -> Vec
             || before.hostname_file != *hostname_file
             || before.intro_instances != *intro_instances;
         if differs && !changed.contains(name) && !added.contains(name) {
-            lines.push(format!("service {name:?} has other settings"));
+            lines.push(format!("service {name:?} has new settings"));
         }
     }
-    lines.extend(listeners.then(|| "listeners come or go".to_owned()));
+    lines.extend(listeners.then(|| "listeners are opened or closed".to_owned()));
     lines
 }

@@ -154,9 +154,13 @@ impl Running {
     ) -> Result<Changes, Error> {
         let started_with = &self.control.started_with;
         let changes = self.components.reload(config, started_with, &mut notify);
-        let changes = changes
-            .inspect_err(|_| self.components.revoke_withdrawn_clients(Some(config), &mut notify))?;
-        for key in restart::differences(started_with, config) {
+        let changes = changes.inspect_err(|error| {
+            self.components.note_failed_reload(error);
+            self.components.revoke_withdrawn_clients(Some(config), &mut notify);
+        })?;
+        let keys = restart::differences(started_with, config);
+        self.components.note_reload([&keys[..], &changes.deferred].concat());
+        for key in keys {
             notify(Notice::Warning(format!("{key}: the change takes effect after a restart")));
         }
         Ok(changes)

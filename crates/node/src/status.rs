@@ -48,6 +48,7 @@ pub(crate) fn full_status(components: &Components) -> FullStatus {
     status.version = env!("CARGO_PKG_VERSION").to_owned();
     status.pid = std::process::id();
     status.config_file = components.config_file.clone();
+    status.reload = components.reload_status.lock().clone();
     status.started_at = Some(rfc3339(cores.started_at));
     status.log_lines_lost_total = lost_lines::total();
     status.turbo_status = components.turbo.status();

@@ -9,6 +9,7 @@
 //! | [`Cores`] | each data core's I/O driver, and which cores run | each data core |
 //! | [`DataCores`] | the threads of the data cores | `start`; control core |
 //! | [`FullConfig`] | the configuration in force | `start`, `reload` |
+//! | [`ReloadStatus`] | what the reloads have left unapplied | `Running` |
 //! | [`HostnameFiles`] | which `hostname_file` cannot be written | control core |
 //! | [`RecentCounts`] | samples of the counters from the last five minutes | control core |
 //! | [`EventSource`] | the events for an embedding program | control core |
@@ -45,7 +46,9 @@ use crate::traffic::listeners::Listeners;
 use crate::turbo::Turbo;
 use rustbalance_config::FullConfig;
 use rustbalance_onion::Instances;
+use rustbalance_status::ReloadStatus;
 use rustbalance_torcontrol::ControlEvent;
+use rustbalance_types::sync::Mutex;
 use tokio::sync::{broadcast, watch};
 
 use crate::data_core::data_cores::DataCores;
@@ -70,6 +73,7 @@ pub(crate) struct Components {
     pub(crate) listeners: Arc<Listeners>,
     pub(crate) memory: Arc<Memory>,
     pub(crate) config: watch::Sender<Arc<FullConfig>>,
+    pub(crate) reload_status: Arc<Mutex<ReloadStatus>>,
     pub(crate) hostname_files: Arc<HostnameFiles>,
     pub(crate) recent: Arc<RecentCounts>,
     pub(crate) events: Arc<EventSource>,

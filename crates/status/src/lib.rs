@@ -31,6 +31,7 @@ mod network;
 mod process;
 mod proxy;
 pub mod questions;
+mod reload;
 mod roulette;
 mod selection;
 mod service;
@@ -53,6 +54,7 @@ pub use self::process::{
 pub use self::proxy::{
     AnswersStatus, BackendState, BackendStatus, CircuitsStatus, CutsStatus, ListenStatus,
 };
+pub use self::reload::ReloadStatus;
 pub use self::roulette::{RouletteLevel, RouletteState, RouletteStatus};
 pub use self::selection::{SelectionEvent, SelectionEventKind, SelectionReason};
 pub use self::service::{AdmissionLimits, ClientsStatus, PowStatus, ServiceState, ServiceStatus};

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     CapacityStatus, ClusterStatus, ConsensusStatus, LinkStatus, ListenStatus, NetworkStatus,
-    ServiceStatus, ServingStatus,
+    ReloadStatus, ServiceStatus, ServingStatus,
 };
 
 /// A snapshot of the whole process, from `Running::full_status`. Its JSON form is what `rustbalance
@@ -63,6 +63,9 @@ pub struct FullStatus {
     pub cluster: Option<ClusterStatus>,
     /// The absolute path of the configuration file that the process was started with.
     pub config_file: Option<String>,
+    /// Whether the last reload has failed, and which changes wait for a restart.
+    #[serde(default)]
+    pub reload: ReloadStatus,
     /// Whether clients can connect to every configured service. A process without configured
     /// services is ready when it has Tor's directory.
     pub ready: bool,

@@ -7,6 +7,7 @@
 //! points. The old generation's open streams run to their end. The newest generation's list of
 //! authorized clients applies to all generations at once.
 
+mod outcome;
 mod refusals;
 mod withdrawn_clients;
 

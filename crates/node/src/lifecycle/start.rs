@@ -298,6 +298,7 @@ fn make_components(
         memory,
         config: in_force,
         config_file: absolute_file(config),
+        reload_status: Arc::default(),
         hostname_files: Arc::default(),
         events: Arc::default(),
         recent,

@@ -8,10 +8,13 @@ use rustbalance_runtime as runtime;
 use rustbalance_types::clock;
 
 use super::Running;
+use crate::error::Error;
 use crate::notice::Notice;
 
-/// Does what a failed [`Running::reconfigure`] does, for a configuration that cannot be read.
-pub fn revoke_withdrawn_clients(running: &Running, notify: impl FnMut(Notice)) {
+/// Does what a failed [`Running::reconfigure`] does, for a configuration that cannot be read
+/// because of these `problems`.
+pub fn refuse_reload(running: &Running, problems: &[String], notify: impl FnMut(Notice)) {
+    running.components.note_failed_reload(&Error::config(problems.to_vec()));
     running.components.revoke_withdrawn_clients(None, notify);
 }
 

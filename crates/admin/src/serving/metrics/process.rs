@@ -18,6 +18,12 @@ pub(super) static FAMILIES: &[Family] = &[
         "When the process began, in seconds since 1970.",
         |status, out| out.add_if_known(&[], status.started_at.as_deref().and_then(unix_seconds)),
     ),
+    gauge("reload_failed", &[], "Whether the last reload has failed.", |status, out| {
+        out.add(&[], status.reload.failed_at.is_some());
+    }),
+    gauge("restart_pending", &[], "Whether a reloaded change needs a restart.", |status, out| {
+        out.add(&[], !status.reload.needs_restart.is_empty());
+    }),
     gauge(
         "clock_skew_seconds",
         &[],
