@@ -32,6 +32,16 @@ fn assert_refused(answer: &Answer, reason: &str) {
 }
 
 #[test]
+fn the_list_has_only_added_services_and_names_the_others_apart() {
+    let place = Place::new();
+    configure(&place, &(configured("shop") + &configured("wiki")));
+    let _process = Process::start(&place);
+    let listed = service(&place, &[&["list", "--json"]]);
+    assert_eq!((listed.code, listed.out.trim()), (0, "[]"));
+    assert!(listed.err.contains("only added") && listed.err.ends_with(": shop, wiki\n"), "{listed:?}");
+}
+
+#[test]
 fn a_file_that_gets_a_private_key_becomes_private() {
     let place = Place::new();
     configure(&place, &(configured("main") + "[service.clients]\ndirectory = \"clients\""));

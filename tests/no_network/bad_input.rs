@@ -554,9 +554,11 @@ fn a_key_goes_round_and_is_never_overwritten() {
     }
     let read = |name: &str| std::fs::read(place.path(name)).expect("it is ours");
     assert!(read("new.key") == read("imported.key"), "the import changed the key");
+    new_key(&place, "other.key");
     let before = listing(&place.path(""));
-    for arguments in [&["key", "new", "new.key"][..], &["key", "import", "imported.key", "new.key"]]
-    {
+    let again = place.rustbalance(&["key", "import", "new.key", "imported.key"]);
+    assert_eq!((again.code, again.out, again.err), (0, imported.out, imported.err));
+    for arguments in [&["key", "new", "new.key"][..], &["key", "import", "other.key", "new.key"]] {
         let refused = place.rustbalance(arguments);
         assert_eq!((refused.code, refused.out.as_str()), (1, ""), "{arguments:?}");
         assert_says(&refused.err, &["new.key", "not overwritten", "choose another name"]);

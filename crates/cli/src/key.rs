@@ -57,7 +57,8 @@ use crate::service_user::ServiceUser;
     rustbalance key unseal sealed.key master.key\n\n\
     A key file must belong to the user who runs RustBalance or root, have mode 0600, and no other\n\
     user may write to any directory on the way to it; secrets that systemd, Kubernetes or Docker\n\
-    mount are read as well. Existing files are never overwritten.")]
+    mount are read as well. Existing files are never overwritten; importing the same key\n\
+    again succeeds.")]
 pub(crate) struct KeyArgs {
     /// What opens a key that is sealed
     #[command(flatten)]

@@ -47,7 +47,7 @@ pub(crate) enum ServiceSubcommand {
         #[command(flatten)]
         target: Target,
     },
-    /// Show the added services
+    /// Show the added services; standard error names the configured ones
     List {
         /// Print JSON
         #[arg(long)]
@@ -112,12 +112,27 @@ pub(crate) fn run(args: ServiceArgs) -> ExitCode {
             let remove = |socket: &Path| client::remove_service(socket, &service);
             show(&target, remove, |()| format!("{service:?} is removed\n"))
         }
-        ServiceSubcommand::List { json: as_json, target } => show(
-            &target,
-            client::list_services,
-            |list| if as_json { json(list) } else { table(list) },
-        ),
+        ServiceSubcommand::List { json: as_json, target } => {
+            show(&target, list, |list| if as_json { json(list) } else { table(list) })
+        }
     }
+}
+
+/// Returns the added services, and names the configured ones on standard error.
+fn list(socket: &Path) -> Result<Vec<ListedService>, client::AskError> {
+    let added = client::list_services(socket)?;
+    // The list is right without this note, so a status that cannot be read is no error.
+    let services = client::status(socket).map(|status| status.services).unwrap_or_default();
+    let configured = services.iter().filter(|service| !service.added);
+    let names = Vec::from_iter(configured.map(|service| service.name.as_str()));
+    if !names.is_empty() {
+        eprintln!(
+            "note: this lists only added services; `rustbalance status` shows the configured \
+             ones: {}",
+            names.join(", ")
+        );
+    }
+    Ok(added)
 }
 
 fn table(services: &[ListedService]) -> String {

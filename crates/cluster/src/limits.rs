@@ -139,6 +139,10 @@ pub(crate) const CLUSTER_MEET_MS: u64 = 1000;
 /// If more than half of a cluster's machines are searching for their cluster, they wait this long
 /// for the absent voters. Then they found a new cluster without those voters.
 pub(crate) const CLUSTER_MOST_WAITING_MS: u64 = 15_000;
+/// How long a join waits for a machine to find the cluster that it remembers, before it uses the
+/// ticket.
+pub(crate) const CLUSTER_REJOIN_WAIT_SECONDS: u64 = 20;
+const _: () = assert!(CLUSTER_REJOIN_WAIT_SECONDS * 1000 > CLUSTER_MOST_WAITING_MS);
 /// How often a member checks whether machines that are absent from its cluster have formed a second
 /// cluster.
 pub(crate) const CLUSTER_OTHERS_SECONDS: u64 = 10;

@@ -13,6 +13,7 @@
 //! | member, rediscovery | the machine leaves, or is evicted | outside |
 
 mod eviction;
+mod repeated_join;
 mod storage;
 
 use std::path::PathBuf;
@@ -428,19 +429,12 @@ impl Membership {
     }
 
     /// Joins the cluster that issued this ticket.
+    ///
+    /// # Errors
+    /// [`CommandError::Inside`] if this machine is a member, or has just rejoined by itself.
     pub async fn join_cluster(&self, ticket: &str) -> Result<(), CommandError> {
-        Ticket::read(ticket)?;
+        self.wait_for_rejoin(&Ticket::read(ticket)?).await;
         self.send_command(MembershipCommand::Join(Ticket::unwrapped(ticket))).await
-    }
-
-    /// Checks that a ticket is valid for this machine, which is a member already. Returns whether
-    /// the ticket has been used for a join.
-    pub fn check_ticket(&self, ticket: &Ticket) -> Result<bool, CommandError> {
-        let node = self.node()?;
-        let state = node.member().current();
-        let checked =
-            ticket.check(node.member().cluster_id(), &state, self.identity(), clock::wall())?;
-        Ok(state.was_used(checked.nonce))
     }
 
     /// Waits briefly for the node to start, and then returns it like [`Self::node`]. Call this

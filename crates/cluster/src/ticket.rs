@@ -211,11 +211,19 @@ impl Ticket {
         } else if self.holder.is_none() && self.grant != Grant::None {
             Err(TicketError::NoHolder)
         } else {
-            // The cluster remembers a used ticket beyond its expiry, because a member whose clock
-            // is slow would still accept it.
-            let until = until.saturating_add(CLUSTER_TICKET_SECONDS_MAX);
-            Ok(UsedTicket { nonce, until, at, after })
+            Ok(UsedTicket { nonce, until: self.remembered_until(), at, after })
         }
+    }
+
+    /// Whether the cluster may have forgotten by `now` that the ticket was used.
+    pub(crate) fn is_forgotten(&self, now: SystemTime) -> bool {
+        self.remembered_until() <= unix_seconds(now)
+    }
+
+    /// The cluster remembers a used ticket beyond its expiry, because a member whose clock is slow
+    /// would still accept it.
+    fn remembered_until(&self) -> u64 {
+        self.until.saturating_add(CLUSTER_TICKET_SECONDS_MAX)
     }
 }
 

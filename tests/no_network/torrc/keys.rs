@@ -52,7 +52,15 @@ fn a_private_services_copy_has_its_clients_and_is_not_served_to_everybody() {
     let said = place.rustbalance(&["check", "--config", "rustbalance.toml"]);
     assert!(said.code == 78 && said.err.contains("one.auth"), "{said:?}");
 
-    for (file, words) in [("copy/master.key", "not overwritten"), ("copy/b.key", "of its own")] {
+    let again = place.rustbalance(&["key", "import", "site", "copy/master.key"]);
+    assert_eq!((again.code, again.out.as_bytes()), (0, &read(&place, "site/hostname")[..]));
+    assert_eq!(place.rustbalance(&["key", "new", "copy/other.key"]).code, 0);
+    for (file, words) in [
+        ("copy/other.key", "not overwritten"),
+        ("copy/b.key", "of its own"),
+        // This copy was made while the service was public.
+        ("public/master.key", "differ from tor's"),
+    ] {
         let said = place.rustbalance(&["key", "import", "site", file]);
         assert!(said.code == 1 && said.err.contains(words), "{said:?}");
     }

@@ -43,11 +43,20 @@ pub(super) fn open(
     Ok((unlocker.decrypt(path, bytes).map_err(one_line)?, protection))
 }
 
-/// Writes a new file of keys.
+/// Writes a new file of keys, unless the file has these contents already.
 pub(super) fn create(path: &Path, contents: &[u8]) -> anyhow::Result<()> {
     let input = (path, Zeroizing::new(contents.to_vec()));
-    ServiceUser::of_key_file(path)
-        .run(input, |(path, contents)| file::create_new(path, &contents).map_err(one_line))
+    ServiceUser::of_key_file(path).run(input, |(path, contents)| {
+        if has_contents(path, &contents) {
+            return Ok(());
+        }
+        file::create_new(path, &contents).map_err(one_line)
+    })
+}
+
+/// Whether `path` is a well-protected file of keys with these contents.
+pub(super) fn has_contents(path: &Path, contents: &[u8]) -> bool {
+    file::read(path, contents.len()).is_ok_and(|(bytes, _)| *bytes == contents)
 }
 
 /// Returns an error with the same message but without a source. The message already contains the

@@ -4,6 +4,7 @@
 //! The directory may belong to tor's user. The key file must have the same owner as the directory,
 //! so that root never copies a key that tor could not read. Nothing in the directory is changed.
 
+use std::collections::BTreeSet;
 use std::fs::{DirBuilder, Metadata};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::Path;
@@ -15,7 +16,7 @@ use rustbalance_vault::client_keys::ClientFile;
 use rustbalance_vault::{KeyError, MasterKey, file};
 use zeroize::Zeroizing;
 
-use super::files::one_line;
+use super::files::{has_contents, one_line};
 use crate::importers::escape::printable_path;
 use crate::importers::{AUTHORIZED_CLIENTS, client_files};
 use crate::limits::KEY_FILE_BYTES_MAX;
@@ -62,6 +63,9 @@ impl ServiceDirectory {
 
 /// Writes the clients first, so that a crash leaves no key without them.
 fn write_files(key_file: &Path, key: &[u8], clients: &[ClientFile]) -> anyhow::Result<()> {
+    if has_contents(key_file, key) {
+        return check_copied_clients(key_file, clients);
+    }
     if key_file.symlink_metadata().is_ok() {
         return Err(one_line(KeyError::Exists { path: key_file.to_owned() }));
     }
@@ -88,6 +92,19 @@ fn write_files(key_file: &Path, key: &[u8], clients: &[ClientFile]) -> anyhow::R
         let _ = std::fs::remove_dir_all(&directory);
     }
     written.map_err(one_line)
+}
+
+/// Checks that an earlier import of a private service has copied the same `clients`.
+fn check_copied_clients(key_file: &Path, clients: &[ClientFile]) -> anyhow::Result<()> {
+    let keys = |files: &[ClientFile]| BTreeSet::from_iter(files.iter().map(|it| it.key));
+    let copies = || client_files(key_file.parent().unwrap_or(key_file));
+    ensure!(
+        clients.is_empty() || keys(&copies()?) == keys(clients),
+        "{} has this key already, but the clients in {} differ from tor's; compare them",
+        printable_path(key_file),
+        printable_path(&key_file.with_file_name(AUTHORIZED_CLIENTS))
+    );
+    Ok(())
 }
 
 /// Reads the master key. Fails if a user other than the directory's owner has access to the key.

@@ -10,7 +10,7 @@ use rustbalance_admin::{
     AdminError, AdminErrorKind, ClusterAnswer, ClusterCommand, ClusterVaultAnswer,
     ClusterVaultCommand,
 };
-use rustbalance_cluster::command::{Name32, Rejection};
+use rustbalance_cluster::command::Name32;
 use rustbalance_cluster::keys::vault::{CommandResults, LockOrWipe};
 use rustbalance_cluster::member::MemberError;
 use rustbalance_cluster::member::granted_keys::Granted;
@@ -169,21 +169,31 @@ impl LocalNode {
     async fn join(&self, ticket: &str) -> Result<Vec<String>, CommandError> {
         let parsed = Ticket::read(ticket)?;
         let ticket = &Ticket::unwrapped(ticket);
-        let grants_keys = parsed.grant != Grant::None;
-        let mut was_ticket_used = false;
-        match self.membership.join_cluster(ticket).await {
-            // This node is already a member.
-            Err(CommandError::Inside) if grants_keys => {
-                was_ticket_used = self.membership.check_ticket(&parsed)?
-            }
-            joined => joined?,
-        }
-        // The services whose keys this node lacks, or has only in locked form.
+        let is_repeated = match self.membership.join_cluster(ticket).await {
+            Err(CommandError::Inside) => self.membership.check_ticket(&parsed)?,
+            joined => joined.map(|()| false)?,
+        };
+        // The services whose keys this node lacks, or has only in locked form or as credentials.
         let services = self.keys.names_for_ticket();
-        if !grants_keys || services.is_empty() {
-            let ticket_used = || CommandError::Member(Rejection::TicketUsed.into());
-            return if was_ticket_used { Err(ticket_used()) } else { Ok(Vec::new()) };
+        if parsed.grant == Grant::None || services.is_empty() {
+            return Ok(Vec::new());
         }
+        let has_grant = parsed.grant == Grant::Credentials && self.keys.are_all_open();
+        match self.fetch_keys(ticket, services).await {
+            // The first join has brought the credentials, and the ticket may have expired since.
+            Err(error) if is_repeated && has_grant => {
+                Ok(vec![format!("it keeps its credentials, and got no newer ones: {error}")])
+            }
+            fetched => fetched,
+        }
+    }
+
+    /// Fetches the keys of `services` with a ticket, and stores them. Returns as [`Self::join`].
+    async fn fetch_keys(
+        &self,
+        ticket: &str,
+        services: Vec<String>,
+    ) -> Result<Vec<String>, CommandError> {
         // Remember when a command last locked this node's vault. If another command locks the vault
         // while the node waits for the keys, the node refuses the keys.
         let locked_ms = self.vault.locked_ms();

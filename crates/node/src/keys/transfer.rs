@@ -437,6 +437,12 @@ impl KeyTransfer {
         served.chain(self.services_without_keys()).collect()
     }
 
+    /// Whether every service has keys, and none of them is locked.
+    pub(crate) fn are_all_open(&self) -> bool {
+        self.services_without_keys().is_empty()
+            && !self.registry.served().iter().any(|service| service.is_locked())
+    }
+
     /// Store the received keys of a service, and run the service with them. Blocks. `handed` is the
     /// message with the keys. `terms` says whether they come from a sealed file.
     ///

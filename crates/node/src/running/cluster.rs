@@ -62,7 +62,7 @@ impl Running {
     ///
     /// # Errors
     /// If the ticket is refused, or the node's services differ from the cluster's. If only the
-    /// keys have not come, call it again with the same ticket.
+    /// keys have not come, call it again with the same ticket. It may be repeated after a success.
     pub async fn join_cluster(&self, ticket: &str) -> Result<(), Error> {
         let ticket = SecretText::new(ticket.trim().to_owned());
         self.command_cluster(ClusterCommand::Join { ticket }).await.map(drop)

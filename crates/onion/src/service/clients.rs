@@ -44,7 +44,7 @@ pub enum ClientsError {
     /// Client authorization is off: no client directory is configured.
     #[error("the service is public; write `directory` in [service.clients], and reload")]
     Off,
-    /// A client with this name exists already.
+    /// A client with this name has another key.
     #[error("there is a client of this name already; remove it first, or choose another name")]
     Exists,
     /// No client has this name.

@@ -16,7 +16,7 @@ use rustbalance_config::node_settings::NodeSettings;
 use rustbalance_config::{DASHBOARD_SERVICE, FullConfig};
 use rustbalance_node::preflight::{self, Lasts};
 use rustbalance_proxy::config::PortTarget;
-use rustbalance_status::{FullStatus, KeysState};
+use rustbalance_status::FullStatus;
 use rustbalance_types::clock;
 
 use super::config_file::format_tables;
@@ -86,8 +86,8 @@ pub(crate) fn run(text: &str, args: &JoinArgs, target: &Target) -> anyhow::Resul
             shell_word(&file.path().to_string_lossy())
         );
     }
-    user.run((text.to_owned(), &ticket, &config), |(text, ticket, config)| {
-        join(&text, ticket, config)?;
+    user.run((text.to_owned(), &config), |(text, config)| {
+        join(&text, config)?;
         wait_for_node(config, |status| status.quorum)?;
         Ok(client::status(&config.admin_socket())?)
     })
@@ -219,36 +219,17 @@ fn is_confirmed() -> anyhow::Result<bool> {
 }
 
 /// Has the running node join, and prints its answer.
-fn join(text: &str, ticket: &Ticket, config: &FullConfig) -> anyhow::Result<()> {
+fn join(text: &str, config: &FullConfig) -> anyhow::Result<()> {
     for warning in local_backends::try_each(config).into_iter().filter_map(Result::err) {
         logging::print_stderr(&format_args!("warning: {warning}"));
     }
-    let status = wait_for_node(config, |_| true)?;
-    let own = status.members.iter().find(|node| Some(node.member) == status.member);
-    // Just after a join, the node's last report still says that it has no keys.
-    let services = client::status(&config.admin_socket())?.services;
-    let is_open = own.is_some_and(|node| node.keys == Some(KeysState::Open))
-        || !services.is_empty()
-            && services.iter().all(|service| service.vault.state == KeysState::Open);
+    wait_for_node(config, |_| true)?;
     let command = ClusterCommand::Join { ticket: SecretText::new(text.to_owned()) };
-    let answer = match command.send(&config.admin_socket()) {
-        Ok(answer) => answer.text,
-        Err(AskError::Refused { .. }) if is_open && has_joined(ticket, config) => None,
-        Err(error) => bail!("{error}\nrepeat this command once that is corrected"),
-    };
-    print_stdout(&format!("{}\n", answer.as_deref().unwrap_or("this node is in the cluster")));
+    let answer = command
+        .send(&config.admin_socket())
+        .map_err(|error| anyhow!("{error}\nrepeat this command once that is corrected"))?;
+    print_stdout(&format!("{}\n", answer.text.as_deref().unwrap_or("this node is in the cluster")));
     Ok(())
-}
-
-/// Whether this machine is in the cluster of the ticket's signer, and has stored the granted keys.
-fn has_joined(ticket: &Ticket, config: &FullConfig) -> bool {
-    let stored = StoredMembership::load(&config.state_dir).ok().flatten();
-    stored.is_some_and(|stored| stored.known().contains(&ticket.signer))
-        && config.services.iter().all(|service| {
-            config.key_file(service).exists()
-                || ticket.grant == Grant::Credentials
-                    && config.clusters_credentials_file(service).exists()
-        })
 }
 
 #[cfg(test)]

@@ -110,8 +110,8 @@ impl AddressClients {
 
     pub(crate) fn add(&mut self, name: &str, key: ClientKey) -> Result<(), ClientsError> {
         self.edit(|list| {
-            if list.clients().any(|(other, _)| other == name) {
-                return Err(ClientsError::Exists);
+            if let Some((_, known)) = list.clients().find(|(other, _)| *other == name) {
+                return if known == key { Ok(()) } else { Err(ClientsError::Exists) };
             }
             if list.clients().count() >= CLIENTS_MAX {
                 return Err(ClientsError::Full);

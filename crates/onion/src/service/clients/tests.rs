@@ -32,7 +32,9 @@ fn a_removal_reaches_a_node_with_an_old_copy_of_the_files_and_outlives_a_restart
     let file = |node: usize, name: &str| places[node].path().join(format!("clients/{name}.auth"));
     let first = service(places[0].path());
     for name in ["alice", "bob"] {
-        first.clients.add(name, generate().0).expect("it is new");
+        let key = generate().0;
+        first.clients.add(name, key).expect("it is new");
+        first.clients.add(name, key).expect("a command may be repeated");
     }
     assert!(matches!(first.clients.add("bob", generate().0), Err(ClientsError::Exists)));
     std::fs::create_dir(places[1].path().join("clients")).expect("there is room");
