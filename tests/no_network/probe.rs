@@ -1,5 +1,7 @@
 //! `rustbalance probe` without a network: whose links it would use, and how it fails.
 
+use std::net::TcpListener;
+
 use nix::sys::signal::Signal;
 use serde_json::Value;
 use support::program::{Answer, NO_NETWORK, Place};
@@ -78,4 +80,22 @@ fn a_file_without_a_service_gives_a_probe_its_settings_and_a_wrong_key_file_is_7
         assert_no_directory(&probe(&place, "monitor.toml", &[]));
     }
     assert!(place.path("state/probe/arti").is_dir());
+}
+
+#[test]
+fn a_standalone_probe_connects_from_the_source_address() {
+    let place = Place::new();
+    let relay = TcpListener::bind("127.0.0.1:0").expect("loopback has ports");
+    let address = relay.local_addr().expect("it is bound").to_string();
+    let network = NO_NETWORK.replace("127.0.0.1:1", &address);
+    let text = format!("state_dir = 'state'\nturbo.source_addresses = ['127.0.0.7']\n{network}");
+    std::fs::write(place.path("sourced.toml"), text).expect("the directory is writable");
+    relay.set_nonblocking(true).expect("it is a socket");
+    // On a busy machine, a probe's second may be over before it has connected.
+    let (_, source) = rustbalance_lab::wait_until("the probe connects", 60, || {
+        assert_no_directory(&probe(&place, "sourced.toml", &["--standalone"]));
+        relay.accept().ok()
+    })
+    .expect("it dials the only relay");
+    assert_eq!(source.ip().to_string(), "127.0.0.7");
 }

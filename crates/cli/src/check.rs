@@ -104,11 +104,7 @@ fn check(args: &CheckArgs, out: &mut impl Write, err: &mut impl Write) -> std::i
         writeln!(err, "{file}: warning: {warning}")?;
     }
     for problem in &problems {
-        // The text of a problem in arti's settings already starts with the file's name.
-        if !problem.starts_with(&format!("{file}: ")) {
-            write!(err, "{file}: ")?;
-        }
-        writeln!(err, "{problem}")?;
+        writeln!(err, "{file}: {problem}")?;
     }
     if !problems.is_empty() {
         return Ok(EXIT_CONFIG);

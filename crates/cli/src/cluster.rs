@@ -16,7 +16,6 @@ use std::os::fd::{AsFd as _, RawFd};
 use std::path::Path;
 use std::process::ExitCode;
 
-use anyhow::Context as _;
 use rustbalance_admin::{ClusterCommand, ClusterGrant, ClusterVaultCommand, SecretText, client};
 use rustbalance_status::view::{node_flood_label, node_label};
 use rustbalance_status::{
@@ -25,8 +24,8 @@ use rustbalance_status::{
 };
 
 use self::args::{ClusterArgs, ClusterSubcommand, Grant, InitArgs, JoinArgs, RouletteSubcommand};
+use crate::errors::Context as _;
 use crate::args::{EXIT_FAILED, EXIT_USAGE, Target};
-use crate::errors::error_text;
 use crate::hydra::format_swaps;
 use crate::limits::CLUSTER_TICKET_BYTES_MAX;
 use crate::output::{
@@ -60,7 +59,7 @@ pub(crate) fn run(args: &ClusterArgs) -> ExitCode {
         ClusterSubcommand::Join { ticket, ticket_fd, setup, target } => {
             match read_ticket(ticket.as_deref(), *ticket_fd) {
                 Ok(ticket) => run_join(ticket.trim(), setup, target),
-                Err(error) => fail(EXIT_FAILED, format!("{error:#}")),
+                Err(error) => fail(EXIT_FAILED, error),
             }
         }
         ClusterSubcommand::Leave { target } => {
@@ -92,7 +91,7 @@ fn run_init(args: &InitArgs, target: &Target) -> ExitCode {
     if args.node.listen.is_none() {
         return send(target, &ClusterCommand::Init, confirmation);
     }
-    finish(setup::init(args, target, confirmation).map_err(error_text))
+    finish(setup::init(args, target, confirmation))
 }
 
 /// Runs `cluster join`.
@@ -101,7 +100,7 @@ fn run_join(ticket: &str, args: &JoinArgs, target: &Target) -> ExitCode {
         let join = ClusterCommand::Join { ticket: SecretText::new(ticket.to_owned()) };
         return send(target, &join, "this node is in the cluster\n");
     }
-    let status = setup::join(ticket, args, target).map_err(error_text);
+    let status = setup::join(ticket, args, target);
     finish(status.map(|status| print_stdout(&format_nodes(&status))))
 }
 

@@ -6,7 +6,6 @@ use nix::unistd::{AccessFlags, access};
 use rustbalance_config::{ConfigError, FullConfig, from_backends, trust_group, with_overrides};
 
 use crate::args::RunArgs;
-use crate::errors::{error_lines, error_text};
 use crate::importers::onionbalance::OnionBalance;
 use crate::onionbalance;
 use crate::service_user::ServiceUser;
@@ -19,10 +18,10 @@ use crate::service_user::ServiceUser;
 pub(crate) fn from_run_args(args: &RunArgs) -> Result<FullConfig, Vec<String>> {
     let config = match (&args.onionbalance, &args.config) {
         (Some(file), _) => onionbalance::config(file.as_deref(), args)?,
-        (None, Some(file)) => FullConfig::load(file).map_err(error_lines)?,
+        (None, Some(file)) => FullConfig::load(file).map_err(|error| error.messages())?,
         (None, None) => from_backends(&args.backend, args.hello),
     };
-    with_overrides(config, &args.overrides()).map_err(error_lines)
+    with_overrides(config, &args.overrides()).map_err(|error| error.messages())
 }
 
 /// Loads the files of `--config` and `--onionbalance`; returns `None` if neither is given. If both
@@ -43,7 +42,7 @@ pub(crate) fn from_files(
 /// that user cannot read the configuration's file.
 pub(crate) fn enter_service_user(config: &FullConfig) -> Result<Option<String>, String> {
     let user = ServiceUser::needed_for(&config.state_dir);
-    user.enter().map_err(error_text)?;
+    user.enter().map_err(|error| error.to_string())?;
     let file = config.file.as_ref().filter(|_| user != ServiceUser::Current);
     Ok(file.and_then(|file| {
         let error = access(file, AccessFlags::R_OK).err()?;

@@ -16,7 +16,6 @@ use rustbalance_vault::unlock::Found;
 use rustbalance_vault::{MasterKey, ServiceKeys, control_port};
 
 use crate::args::{EXIT_CONFIG, EXIT_FAILED, parse_backend_address};
-use crate::errors::{error_lines, error_text};
 use crate::generate::{GenerateError, GenerateRequest, generate, ignored_keys};
 use crate::limits::CONFIG_FILE_BYTES_MAX;
 use crate::logging::{print_stderr, warn};
@@ -108,7 +107,7 @@ fn execute(args: &GenerateArgs, out: &mut impl Write) -> Result<(), (u8, Vec<Str
     let config = match &args.config {
         Some(file) => FullConfig::load(file)
             .inspect(trust_group)
-            .map_err(|error| config_error(error_lines(error)))?,
+            .map_err(|error| config_error(error.messages()))?,
         None => {
             // Look for keys in the output directory. A service without a key there gets a new key.
             let mut config = from_backends(&args.backend, false);
@@ -181,7 +180,7 @@ fn read_keys(config: &FullConfig) -> Result<Vec<Option<MasterKey>>, Vec<String>>
         let encode = |key: Option<MasterKey>| key.as_ref().map(control_port::print);
         Ok(open_keys(config).map(|keys| Vec::from_iter(keys.into_iter().map(encode))))
     });
-    let texts: Vec<Option<SecretText>> = texts.map_err(|error| vec![error_text(error)])??;
+    let texts: Vec<Option<SecretText>> = texts.map_err(|error| vec![error.to_string()])??;
     let parse = |text: SecretText| {
         control_port::parse(text.expose().as_bytes()).map_err(|error| vec![error.to_string()])
     };

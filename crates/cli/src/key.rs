@@ -14,7 +14,6 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime};
 
-use anyhow::Context;
 use clap::{Args, Subcommand, ValueEnum, value_parser};
 use rustbalance_types::bounded_file::read_text;
 use rustbalance_types::clock::{self, rfc3339, unix_seconds};
@@ -31,8 +30,8 @@ use rustbalance_vault::{
 };
 use zeroize::Zeroizing;
 
-use self::files::one_line;
 use self::service_directory::{KEY_FILE, ServiceDirectory};
+use crate::errors::Context as _;
 use crate::args::EXIT_FAILED;
 use crate::importers::AUTHORIZED_CLIENTS;
 use crate::limits::{
@@ -193,7 +192,7 @@ pub(crate) fn run(args: &KeyArgs) -> ExitCode {
     match execute(&args.command, &args.opening, &mut out, &mut err) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            let _ = writeln!(err, "rustbalance: {error:#}");
+            let _ = writeln!(err, "rustbalance: {error}");
             ExitCode::from(EXIT_FAILED)
         }
     }
@@ -258,7 +257,7 @@ fn execute(
             let window = Window::new(from, *periods, *period_minutes, *offset_minutes);
             let window = window.context("there are no time periods at that time")?;
             let (bytes, protection) = files::open(key, KEY_FILE_BYTES_MAX, &unlocker()?)?;
-            let (key, _) = MasterKey::parse(key, &bytes, protection).map_err(one_line)?;
+            let (key, _) = MasterKey::parse(key, &bytes, protection)?;
             derive(&key, file, window, recipient, out)
         }
         KeySubcommand::Show { file, published_by } => match show(file, &unlocker()?, out)? {
@@ -369,7 +368,7 @@ pub(crate) fn read_key(source: &Path) -> anyhow::Result<(MasterKey, Option<KeyFo
             KeyError::Exposed { path, .. } if path.ends_with(KEY_FILE) => {
                 anyhow::anyhow!("{error}; for a key of tor's user, give its directory as root")
             }
-            _ => one_line(error),
+            _ => error.into(),
         })?
     };
     anyhow::ensure!(
@@ -386,9 +385,9 @@ pub(crate) fn read_key(source: &Path) -> anyhow::Result<(MasterKey, Option<KeyFo
             anyhow::bail!("standard input has the 32 bytes of a bare seed; give a seed as a file")
         }
         Err(KeyError::Format { source: KeyFormatError::BareSeed, .. }) => {
-            Ok((MasterKey::load_seed(source).map_err(one_line)?, None))
+            Ok((MasterKey::load_seed(source)?, None))
         }
-        Err(error) => Err(one_line(error)),
+        Err(error) => Err(error.into()),
     }
 }
 
@@ -425,7 +424,7 @@ fn new_passphrase(recipients: &[String], fd: Option<RawFd>) -> anyhow::Result<Op
 /// Runs `key seal`: writes an encrypted copy of the key or the credentials in `source` to `file`.
 /// Returns the plain contents.
 fn seal(source: &Path, file: &Path, to: &SealTo) -> anyhow::Result<Zeroizing<Vec<u8>>> {
-    let (bytes, protection) = files::read(source, CREDENTIALS_FILE_BYTES_MAX, one_line)?;
+    let (bytes, protection) = files::read(source, CREDENTIALS_FILE_BYTES_MAX, Into::into)?;
     // Parse the contents first, so that an unusable file is refused before it is sealed.
     create_sealed(file, &bytes, to, address_of(source, &bytes, protection)?)?;
     Ok(bytes)
@@ -443,7 +442,7 @@ fn address_of(
     } else {
         MasterKey::parse(path, bytes, protection).map(|(key, _)| key.onion_address())
     };
-    address.map_err(one_line)
+    address.map_err(Into::into)
 }
 
 /// Checks that the sealed `file` decrypts to `contents`, because the operator removes the plain key
@@ -457,7 +456,7 @@ fn verify_sealed_file(
 ) -> anyhow::Result<()> {
     let opened = match passphrase {
         Some(passphrase) => {
-            let (sealed, _) = files::read(file, CREDENTIALS_FILE_BYTES_MAX, one_line)?;
+            let (sealed, _) = files::read(file, CREDENTIALS_FILE_BYTES_MAX, Into::into)?;
             Opener::Passphrase(passphrase).open(&sealed)?
         }
         None if opening.identity.is_some() => {
@@ -468,7 +467,7 @@ fn verify_sealed_file(
                 // The file may be meant for another machine, whose identity is not here.
                 Err(error) => {
                     let advice = "keep the plain key, since the sealed one does not open here";
-                    let _ = writeln!(err, "warning: {advice}: {error:#}");
+                    let _ = writeln!(err, "warning: {advice}: {error}");
                     return Ok(());
                 }
             }
@@ -510,11 +509,11 @@ fn write_with_address(file: &Path, sealed: &[u8], address: OnionAddress) -> anyh
             "{address_file} exists and belongs to another key; remove it, or choose another name"
         );
     }
-    file::create_new(file, sealed).map_err(one_line)?;
+    file::create_new(file, sealed)?;
     if address_file.exists() {
         Ok(())
     } else {
-        file::create_new(&address_file, text.as_bytes()).map_err(one_line)
+        file::create_new(&address_file, text.as_bytes()).map_err(Into::into)
     }
 }
 
@@ -526,12 +525,12 @@ fn show(
 ) -> anyhow::Result<Option<KeyFormat>> {
     let (bytes, protection) = files::open(file, CREDENTIALS_FILE_BYTES_MAX, unlocker)?;
     if Credentials::is_one(&bytes) {
-        let credentials = Credentials::parse(file, bytes, protection).map_err(one_line)?;
+        let credentials = Credentials::parse(file, bytes, protection)?;
         print_credentials(out, &credentials)?;
         print_protection(out, credentials.file_protection())?;
         return Ok(None);
     }
-    let (key, format) = MasterKey::parse(file, &bytes, protection).map_err(one_line)?;
+    let (key, format) = MasterKey::parse(file, &bytes, protection)?;
     print_address(out, &key)?;
     writeln!(out, "format: {format}").context("cannot print the format")?;
     print_protection(out, key.file_protection())?;

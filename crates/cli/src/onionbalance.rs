@@ -13,7 +13,6 @@ use std::path::{Path, PathBuf};
 use rustbalance_config::{FullConfig, LogConfig};
 
 use crate::args::RunArgs;
-use crate::errors::error_lines;
 use crate::importers::onionbalance::{InProcess, LocalPorts, OnionBalance};
 
 /// The prefix of OnionBalance's environment variables.
@@ -47,7 +46,7 @@ pub(crate) fn config(file: Option<&Path>, args: &RunArgs) -> Result<FullConfig, 
     let in_process = in_process_instances(args)?;
     let config = OnionBalance::load(&environment.config_file(file))
         .and_then(|loaded| loaded.into_config(args.config.as_deref(), in_process.as_ref()))
-        .map_err(error_lines)?;
+        .map_err(|error| error.messages())?;
     Ok(environment.apply(config))
 }
 

@@ -6,7 +6,6 @@ use std::io::IsTerminal as _;
 use std::os::fd::RawFd;
 use std::path::Path;
 
-use anyhow::Context as _;
 use rustbalance_types::secret::{self, SecretText};
 use rustbalance_vault::config::Unlock;
 use rustbalance_vault::error::SealedError;
@@ -14,6 +13,7 @@ use rustbalance_vault::sealed::Passphrase;
 use rustbalance_vault::unlock::Unlocker;
 use zeroize::Zeroizing;
 
+use crate::errors::Context as _;
 use crate::limits::KEY_FILE_BYTES_MAX;
 
 /// Returns an unlocker that opens sealed files as `unlock` specifies. It reads the passphrase from

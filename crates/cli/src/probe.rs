@@ -16,7 +16,6 @@ use rustbalance_vault::client_keys::read_private;
 
 use self::route::ProbeRoute;
 use crate::args::{EXIT_CONFIG, EXIT_FAILED, EXIT_USAGE, Target};
-use crate::errors::error_text;
 use crate::output::{TextTable, fail, json, print_stdout};
 use crate::service_user::ServiceUser;
 use crate::{limits, process};
@@ -114,7 +113,7 @@ fn visit(args: &ProbeArgs) -> Result<ProbeReport, ExitCode> {
         }
         ProbeRoute::Standalone(config) => {
             let entered = ServiceUser::needed_for(&config.state_dir).enter();
-            entered.map_err(|error| fail(EXIT_FAILED, error_text(error)))?;
+            entered.map_err(|error| fail(EXIT_FAILED, error))?;
             process::prepare();
             let report = standalone_probe::run(&config, &target, client_key);
             report.map_err(|error| {

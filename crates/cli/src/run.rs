@@ -11,12 +11,12 @@ use std::process::{ExitCode, ExitStatus};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::Context as _;
 use rustbalance_config::{FullConfig, trust_group};
 use rustbalance_node::{BinaryOptions, PassedSockets, Progress, Running};
 use rustbalance_types::clock;
 use rustbalance_types::redact::REDACTED;
 
+use crate::errors::Context as _;
 use crate::args::{EXIT_CONFIG, EXIT_FAILED, RunArgs};
 use crate::logging::{self, inform, warn};
 use crate::package::PACKAGE_FILE;
@@ -93,7 +93,7 @@ fn serve(
             Some(keys) => unlocker.with_inherited(keys).context("cannot read the open keys"),
             None => Ok(unlocker),
         })
-        .map_err(|error| Failure::Failed(format!("{error:#}")))?;
+        .map_err(|error| Failure::Failed(error.to_string()))?;
     let reloader = Reloader { args, in_force: config.clone() };
     let options = BinaryOptions {
         io: args.io,

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use clap::{Args, Subcommand};
 use rustbalance_admin::{AddRequest, ListedService, client};
 use rustbalance_config::address::parse_backend_argument;
@@ -14,6 +14,7 @@ use rustbalance_proxy::config::BackendAddress;
 use rustbalance_vault::control_port;
 use serde_json::{Value, json};
 
+use crate::errors::Context as _;
 use crate::args::Target;
 use crate::output::{TextTable, finish, json, show, with_socket};
 use crate::{key, limits, secret_output};

@@ -16,7 +16,7 @@ use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, anyhow, bail, ensure};
+use anyhow::{anyhow, bail, ensure};
 use nix::sys::wait::waitpid;
 use nix::unistd::{
     ForkResult, Gid, Uid, User, fork, geteuid, getgrouplist, setgroups, setresgid, setresuid,
@@ -26,7 +26,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use self::child_input::ChildInput;
-use crate::errors::error_text;
+use crate::errors::Context as _;
 use crate::limits::{CHILD_ANSWER_BYTES_MAX, PATH_LINKS_MAX};
 use crate::process;
 
@@ -131,7 +131,7 @@ impl ServiceUser {
         // another thread holds, and may call any function.
         let ForkResult::Parent { child } = unsafe { fork() }? else {
             drop(reader);
-            let result = self.enter().and_then(|()| work(input)).map_err(error_text);
+            let result = self.enter().and_then(|()| work(input)).map_err(|error| error.to_string());
             std::process::exit(serde_json::to_writer(writer, &result).is_err().into());
         };
         drop(writer);

@@ -8,7 +8,7 @@ use std::io::Write as _;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow};
+use anyhow::anyhow;
 use clap::Args;
 use rustbalance_circuit::speed::{self, CipherBackend, Throughput};
 use rustbalance_host::cpus::{available_topology, quota_cpus};
@@ -17,6 +17,7 @@ use rustbalance_runtime::pinning;
 use rustbalance_types::clock;
 use serde::Serialize;
 
+use crate::errors::Context as _;
 use crate::output::finish;
 
 /// The description at the top of `speed --help`.
@@ -92,7 +93,7 @@ pub(crate) fn run(args: &SpeedArgs) -> ExitCode {
             if args.json { format!("{}\n", serde_json::json!(report)) } else { table(&report) };
         std::io::stdout().write_all(text.as_bytes()).context("cannot write to standard output")
     });
-    finish(printed.map_err(|error| format!("{error:#}")))
+    finish(printed)
 }
 
 fn measure_all() -> anyhow::Result<SpeedReport> {

@@ -17,7 +17,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, anyhow, bail, ensure};
+use anyhow::{anyhow, bail, ensure};
 use clap::{Args, value_parser};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -27,6 +27,7 @@ use serde_json::Value;
 
 pub(crate) use self::reports::ReportSender;
 use self::reports::{ReportReceiver, UpgradeReport};
+use crate::errors::Context as _;
 use crate::args::{EXIT_FAILED, Target};
 use crate::limits::HANDOVER_SECONDS_MAX;
 use crate::procfs::ProcessId;
@@ -93,7 +94,7 @@ pub(crate) fn run(args: &UpgradeArgs) -> ExitCode {
     match upgrade.and_then(|upgrade| upgrade.wait_for_outcome(args.timeout)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            logging::print_stderr(&format_args!("{error:#}"));
+            logging::print_stderr(&error);
             ExitCode::from(EXIT_FAILED)
         }
     }

@@ -115,7 +115,7 @@ pub(crate) fn run(args: &VaultArgs) -> ExitCode {
     match &args.command {
         VaultSubcommand::Status { json: as_json, target } => show_status(target, *as_json),
         VaultSubcommand::Seal { passphrase_fd, target } => with_socket(target, |socket| {
-            finish(seal(socket, *passphrase_fd).map_err(|error| format!("{error:#}")))
+            finish(seal(socket, *passphrase_fd))
         }),
         // `all` also erases the keys of the current time periods, which stops publishing.
         VaultSubcommand::Lock { all, target, cluster: true } => {
@@ -181,7 +181,7 @@ fn seal(socket: &Path, fd: Option<RawFd>) -> anyhow::Result<()> {
 fn unlock(target: &Target, fd: Option<RawFd>) -> ExitCode {
     let passphrase = match fd.map(passphrase::text_from_fd).transpose() {
         Ok(passphrase) => passphrase,
-        Err(error) => return fail(EXIT_FAILED, format!("{error:#}")),
+        Err(error) => return fail(EXIT_FAILED, error),
     };
     let ask = |socket: &Path| -> Result<VaultAnswer, AskError> {
         let answer = VaultCommand::Unlock { passphrase }.send(socket)?;

@@ -127,7 +127,6 @@ impl From<AdminError> for Error {
 
 impl From<ConfigError> for Error {
     fn from(error: ConfigError) -> Error {
-        let problems = error.to_string().lines().map(str::to_owned).collect();
-        Error::config(problems).with_cause(Some(error.into()))
+        Error::config(error.messages()).with_cause(Some(error.into()))
     }
 }

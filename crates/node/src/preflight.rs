@@ -210,7 +210,7 @@ fn find_problems(
 ) -> (Problems, Option<CheckedInputs>) {
     trust_group(config);
     let mut problems = Problems::default();
-    let arti = problems.add_all("arti", check_arti(config));
+    let arti = problems.add_all("arti", check_arti(config, start_kind));
     problems.add_permanent("arti", password_problems(config));
     problems.add_all("backend", check_handlers(config, handlers));
     problems.add_all("hydra", check_standby(config));
@@ -313,8 +313,9 @@ fn error_kind(problem: &StartProblem) -> ErrorKind {
     }
 }
 
-/// Check the `[arti]` table. Each error message begins with the path of the configuration file.
-fn check_arti(config: &FullConfig) -> Result<ArtiSettings, Vec<String>> {
+/// Check the `[arti]` table. At a real start each message names the configuration file, as those of
+/// other mistakes in it do. The caller of a trial says which file it has checked.
+fn check_arti(config: &FullConfig, start_kind: StartKind) -> Result<ArtiSettings, Vec<String>> {
     let is_native = config.turbo.circuits == CircuitEngine::Native;
     let is_single_onion = config.single_onion.is_some();
     let mut tables = config.arti.clone();
@@ -325,7 +326,8 @@ fn check_arti(config: &FullConfig) -> Result<ArtiSettings, Vec<String>> {
     let has_weighted_relays = config.turbo.bandwidth_mbit.is_some();
     let native = is_native.then_some(NativeCircuits { is_single_onion, has_weighted_relays });
     ArtiSettings::check(&tables, &config.state_dir, native).map_err(|errors| {
-        let file: String = config.file.iter().map(|file| format!("{}: ", file.display())).collect();
+        let file = config.file.iter().filter(|_| start_kind != StartKind::Trial);
+        let file: String = file.map(|file| format!("{}: ", file.display())).collect();
         errors.iter().map(|error| format!("{file}{error}")).collect()
     })
 }

@@ -3,7 +3,6 @@
 //! A [`ConfigError`] lists every [`Problem`] that was found. Each is printed as one line, with the
 //! file, the line number, the key, the reason and a fix.
 
-use std::fmt;
 use std::path::{Path, PathBuf};
 
 use crate::limits::PROBLEMS_PRINTED_MAX;
@@ -70,7 +69,7 @@ pub enum ConfigError {
         bytes_max: usize,
     },
     /// The configuration contains mistakes.
-    #[error("{}", ProblemLines { file, problems })]
+    #[error("{}", problem_lines(file, problems).join("\n"))]
     Wrong {
         /// The file's path, or the text `command line` if the values came from there.
         file: PathBuf,
@@ -87,6 +86,14 @@ impl ConfigError {
             ConfigError::Read { .. } | ConfigError::TooLarge { .. } => &[],
         }
     }
+
+    /// Returns the messages that `Display` prints, one for each mistake.
+    pub fn messages(&self) -> Vec<String> {
+        match self {
+            ConfigError::Wrong { file, problems } => problem_lines(file, problems),
+            ConfigError::Read { .. } | ConfigError::TooLarge { .. } => vec![self.to_string()],
+        }
+    }
 }
 
 /// Creates [`ConfigError::Wrong`]. Sorts the problems by line, and puts those without one last.
@@ -95,37 +102,18 @@ pub fn wrong_config(file: &Path, mut problems: Vec<Problem>) -> ConfigError {
     ConfigError::Wrong { file: file.to_owned(), problems }
 }
 
-/// Displays each problem in a line of its own, as `file:line: key: reason; fix`.
-struct ProblemLines<'a> {
-    file: &'a Path,
-    problems: &'a [Problem],
-}
-
-impl fmt::Display for ProblemLines<'_> {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let file = self.file.to_string_lossy();
-        let file = escape_control(&file);
-        for (index, problem) in self.problems.iter().take(PROBLEMS_PRINTED_MAX).enumerate() {
-            if index > 0 {
-                formatter.write_str("\n")?;
-            }
-            write!(formatter, "{file}:")?;
-            if let Some(line) = problem.line {
-                write!(formatter, "{line}:")?;
-            }
-            if !problem.key.is_empty() {
-                write!(formatter, " {}:", escape_control(&problem.key))?;
-            }
-            write!(
-                formatter,
-                " {}; {}",
-                escape_control(&problem.reason),
-                escape_control(&problem.fix)
-            )?;
-        }
-        match self.problems.len().saturating_sub(PROBLEMS_PRINTED_MAX) {
-            0 => Ok(()),
-            more => write!(formatter, "\n{file}: and {more} more problems"),
-        }
+/// Formats each problem as `file:line: key: reason; fix`.
+fn problem_lines(file: &Path, problems: &[Problem]) -> Vec<String> {
+    let file = file.to_string_lossy();
+    let file = escape_control(&file);
+    let format = |Problem { line, key, reason, fix }: &Problem| {
+        let line = line.map(|line| format!("{line}:")).unwrap_or_default();
+        let key = if key.is_empty() { String::new() } else { format!(" {}:", escape_control(key)) };
+        format!("{file}:{line}{key} {}; {}", escape_control(reason), escape_control(fix))
+    };
+    let mut lines = Vec::from_iter(problems.iter().take(PROBLEMS_PRINTED_MAX).map(format));
+    if let more @ 1.. = problems.len().saturating_sub(PROBLEMS_PRINTED_MAX) {
+        lines.push(format!("{file}: and {more} more problems"));
     }
+    lines
 }

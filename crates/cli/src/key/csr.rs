@@ -4,12 +4,13 @@
 use std::io::Write;
 use std::path::Path;
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 use rustbalance_vault::certificate_request::{self, CaNonce};
 use rustbalance_vault::unlock::Unlocker;
 use rustbalance_vault::{Credentials, MasterKey};
 
-use super::files::{self, one_line};
+use super::files::{self};
+use crate::errors::Context as _;
 use crate::limits::CREDENTIALS_FILE_BYTES_MAX;
 
 /// Prints a request with the certificate authority's `nonce`, signed by the master key in
@@ -29,7 +30,7 @@ pub(super) fn print_request(
          the master key is",
         key_file.display()
     );
-    let (key, _) = MasterKey::parse(key_file, &bytes, protection).map_err(one_line)?;
+    let (key, _) = MasterKey::parse(key_file, &bytes, protection)?;
     let request = certificate_request::sign(&key, nonce);
     out.write_all(request.as_bytes()).context("cannot print the request")
 }

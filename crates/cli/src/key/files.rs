@@ -39,8 +39,8 @@ pub(super) fn open(
     bytes_max: usize,
     unlocker: &Unlocker,
 ) -> anyhow::Result<KeyFileContents> {
-    let (bytes, protection) = read(path, bytes_max, one_line)?;
-    Ok((unlocker.decrypt(path, bytes).map_err(one_line)?, protection))
+    let (bytes, protection) = read(path, bytes_max, Into::into)?;
+    Ok((unlocker.decrypt(path, bytes)?, protection))
 }
 
 /// Writes a new file of keys, unless the file has these contents already.
@@ -50,17 +50,11 @@ pub(super) fn create(path: &Path, contents: &[u8]) -> anyhow::Result<()> {
         if has_contents(path, &contents) {
             return Ok(());
         }
-        file::create_new(path, &contents).map_err(one_line)
+        file::create_new(path, &contents).map_err(Into::into)
     })
 }
 
 /// Whether `path` is a well-protected file of keys with these contents.
 pub(super) fn has_contents(path: &Path, contents: &[u8]) -> bool {
     file::read(path, contents.len()).is_ok_and(|(bytes, _)| *bytes == contents)
-}
-
-/// Returns an error with the same message but without a source. The message already contains the
-/// source's text, which would otherwise be printed twice.
-pub(super) fn one_line(error: KeyError) -> anyhow::Error {
-    anyhow::Error::msg(error.to_string())
 }

@@ -9,14 +9,15 @@ use std::fs::{DirBuilder, Metadata};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::Path;
 
-use anyhow::{Context as _, anyhow, bail, ensure};
+use anyhow::{anyhow, bail, ensure};
 use rustbalance_types::bounded_file;
 use rustbalance_types::secret;
 use rustbalance_vault::client_keys::ClientFile;
 use rustbalance_vault::{KeyError, MasterKey, file};
 use zeroize::Zeroizing;
 
-use super::files::{has_contents, one_line};
+use super::files::has_contents;
+use crate::errors::Context as _;
 use crate::importers::escape::printable_path;
 use crate::importers::{AUTHORIZED_CLIENTS, client_files};
 use crate::limits::KEY_FILE_BYTES_MAX;
@@ -67,11 +68,11 @@ fn write_files(key_file: &Path, key: &[u8], clients: &[ClientFile]) -> anyhow::R
         return check_copied_clients(key_file, clients);
     }
     if key_file.symlink_metadata().is_ok() {
-        return Err(one_line(KeyError::Exists { path: key_file.to_owned() }));
+        return Err(KeyError::Exists { path: key_file.to_owned() }.into());
     }
-    file::make_directory(key_file).map_err(one_line)?;
+    file::make_directory(key_file)?;
     if clients.is_empty() {
-        return file::create_new(key_file, key).map_err(one_line);
+        return file::create_new(key_file, key).map_err(Into::into);
     }
     let directory = key_file.with_file_name(AUTHORIZED_CLIENTS);
     DirBuilder::new().mode(0o700).create(&directory).map_err(|error| {
@@ -91,7 +92,7 @@ fn write_files(key_file: &Path, key: &[u8], clients: &[ClientFile]) -> anyhow::R
         // import reports that their directory exists.
         let _ = std::fs::remove_dir_all(&directory);
     }
-    written.map_err(one_line)
+    written.map_err(Into::into)
 }
 
 /// Checks that an earlier import of a private service has copied the same `clients`.

@@ -24,7 +24,7 @@ fn run(command: &KeySubcommand) -> Result<String, String> {
 fn run_both(command: &KeySubcommand) -> Result<(String, String), String> {
     let (mut out, mut err) = (Vec::new(), Vec::new());
     execute(command, &OpeningArgs::default(), &mut out, &mut err)
-        .map_err(|error| format!("{error:#}"))?;
+        .map_err(|error| error.to_string())?;
     let text = |bytes| String::from_utf8(bytes).expect("UTF-8");
     Ok((text(out), text(err)))
 }

@@ -14,12 +14,12 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
-use anyhow::Context as _;
 use nix::errno::Errno;
 use nix::libc;
 use nix::sched::{CloneFlags, unshare};
 use nix::unistd::Uid;
 
+use crate::errors::Context as _;
 use super::path_owners;
 
 /// Opens the way to `state_dir` for its owner `uid`, if root's `private` closes it.

@@ -6,11 +6,12 @@ use std::io::Write as _;
 use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::{anyhow, ensure};
 use rustbalance_types::{bounded_file, no_follow, whole_file};
 use toml_edit::{ArrayOfTables, DocumentMut, Item, Table, TableLike, Value};
 
 use super::attributes;
+use crate::errors::Context as _;
 use crate::cluster::args::NodeArgs;
 use crate::limits::CONFIG_FILE_BYTES_MAX;
 use crate::service_user::path_owners;

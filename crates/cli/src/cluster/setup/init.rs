@@ -10,16 +10,16 @@
 
 use std::path::Path;
 
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::{anyhow, ensure};
 use rustbalance_admin::client;
 use rustbalance_cluster::files::{self, StoredMembership};
 use rustbalance_config::FullConfig;
 
 use super::config_file::ConfigFile;
 use super::installation::{Installation, check_listen, wait_for_node};
+use crate::errors::Context as _;
 use crate::args::Target;
 use crate::cluster::args::InitArgs;
-use crate::errors::error_text;
 use crate::output::print_stdout;
 use crate::target::is_same_file;
 use crate::upgrade;
@@ -52,7 +52,7 @@ pub(crate) fn run(args: &InitArgs, target: &Target, confirmation: &str) -> anyho
     print_stdout(&format!("added [cluster] to {path}\n"));
     // If the child itself is killed, the upgrade continues, and needs the new file.
     let upgraded = user
-        .run(&config, |config| Ok(upgrade::replace(&config.admin_socket()).map_err(error_text)));
+        .run(&config, |config| Ok(upgrade::replace(&config.admin_socket()).map_err(|error| error.to_string())));
     if let Err(error) = upgraded? {
         replaced.restore().and_then(|()| forget_cluster()).context(error.clone())?;
         return Err(anyhow!("{error}\n{path} is as it was before"));

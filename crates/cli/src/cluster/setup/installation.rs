@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::{anyhow, ensure};
 use rustbalance_admin::client;
 use rustbalance_config::place::SYSTEM_STATE_DIR;
 use rustbalance_config::{FullConfig, from_backends};
@@ -14,6 +14,7 @@ use rustbalance_status::ClusterStatus;
 use rustbalance_types::clock;
 
 use super::config_file::ConfigFile;
+use crate::errors::Context as _;
 use crate::args::Target;
 use crate::limits::{NODE_START_SECONDS_MAX, UPGRADE_POLL_MS};
 use crate::package::{PACKAGE_FILE, template_state_dir, with_unit_state_dir};

@@ -7,7 +7,7 @@
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use anyhow::{Context as _, anyhow, bail, ensure};
+use anyhow::{anyhow, bail, ensure};
 use rustbalance_admin::client::{self, AskError};
 use rustbalance_admin::{ClusterCommand, SecretText};
 use rustbalance_cluster::files::{self, StoredMembership};
@@ -21,6 +21,7 @@ use rustbalance_types::clock;
 
 use super::config_file::format_tables;
 use super::installation::{Installation, check_listen, systemctl, wait_for_node};
+use crate::errors::Context as _;
 use crate::args::Target;
 use crate::cluster::args::JoinArgs;
 use crate::importers::escape::shell_word;

@@ -10,7 +10,7 @@ use ratatui_core::style::Style;
 use ratatui_core::text::{Line, Span};
 use rustbalance_status::view::{StateLabel, service_label};
 use rustbalance_status::{
-    ClusterStatus, FullStatus, NodeRole, NodeState, ServiceState, ServiceStatus, questions,
+    ClusterStatus, FullStatus, NodeRole, NodeState, ServiceState, ServiceStatus, ServingStep, questions,
 };
 use rustbalance_types::clock;
 
@@ -237,12 +237,11 @@ fn keys_item(status: &FullStatus) -> Option<String> {
 
 /// Returns a line for each current problem, as many as the summary has room for.
 fn problems(status: &FullStatus) -> Vec<String> {
-    // Leave out a network problem that a service already shows as the reason for its state.
-    let is_already_shown = |trouble: &String| {
-        let mut reasons = status.services.iter().filter_map(|service| service.reason.as_ref());
-        reasons.any(|reason| reason.contains(trouble))
-    };
-    let trouble = status.network.trouble.clone().filter(|trouble| !is_already_shown(trouble));
+    // A service that the network keeps from its clients has that trouble in its `reason`.
+    let is_in_reason = status.services.iter().any(|service| {
+        matches!(service.serving.step, Some(ServingStep::Directory | ServingStep::Guards))
+    });
+    let trouble = status.network.trouble.clone().filter(|_| !is_in_reason);
     let mut problems: Vec<String> = trouble.into_iter().collect();
     problems.extend(status.cluster.iter().flat_map(ClusterStatus::problems));
     if status.memory.refusing {
