@@ -38,7 +38,10 @@ fn the_list_has_only_added_services_and_names_the_others_apart() {
     let _process = Process::start(&place);
     let listed = service(&place, &[&["list", "--json"]]);
     assert_eq!((listed.code, listed.out.trim()), (0, "[]"));
-    assert!(listed.err.contains("only added") && listed.err.ends_with(": shop, wiki\n"), "{listed:?}");
+    assert!(
+        listed.err.contains("only added") && listed.err.ends_with(": shop, wiki\n"),
+        "{listed:?}"
+    );
 }
 
 #[test]

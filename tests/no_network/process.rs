@@ -499,7 +499,8 @@ fn a_reload_during_the_start_does_not_tell_systemd_that_it_is_ready() {
     });
     let mut process = Process::spawn(&place, command);
     process.signal(Signal::SIGHUP);
-    process.wait_for("it reloads", |process| process.read("err").contains("reload: ").then_some(()));
+    process
+        .wait_for("it reloads", |process| process.read("err").contains("reload: ").then_some(()));
     process.signal(Signal::SIGTERM);
     let told = reading.join().expect("no panic");
     assert!(told.contains("STATUS=") && !told.contains("READY=1"), "{told}");

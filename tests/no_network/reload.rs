@@ -75,7 +75,8 @@ fn the_status_shows_a_failed_reload_and_a_pending_restart_until_they_are_mended(
     let status = reload("drain_s = 7\nctor.instances = 1", &["b"], 0)["reload"].take();
     assert_eq!(status["needs_restart"], json!(["drain_s", "[ctor] instances"]));
     // The first file cannot be read, and the process refuses the second.
-    for (top, cause) in [("drain = 7", "rustbalance.toml:2"), ("vault.memory = 'require'", "[vault]")]
+    for (top, cause) in
+        [("drain = 7", "rustbalance.toml:2"), ("vault.memory = 'require'", "[vault]")]
     {
         let failed = reload(top, &["b"], 78)["reload"].take();
         assert!(failed["failed_at"].is_string(), "{failed}");

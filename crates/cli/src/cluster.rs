@@ -24,8 +24,8 @@ use rustbalance_status::{
 };
 
 use self::args::{ClusterArgs, ClusterSubcommand, Grant, InitArgs, JoinArgs, RouletteSubcommand};
-use crate::errors::Context as _;
 use crate::args::{EXIT_FAILED, EXIT_USAGE, Target};
+use crate::errors::Context as _;
 use crate::hydra::format_swaps;
 use crate::limits::CLUSTER_TICKET_BYTES_MAX;
 use crate::output::{

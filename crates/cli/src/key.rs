@@ -31,8 +31,8 @@ use rustbalance_vault::{
 use zeroize::Zeroizing;
 
 use self::service_directory::{KEY_FILE, ServiceDirectory};
-use crate::errors::Context as _;
 use crate::args::EXIT_FAILED;
+use crate::errors::Context as _;
 use crate::importers::AUTHORIZED_CLIENTS;
 use crate::limits::{
     CREDENTIALS_FILE_BYTES_MAX, CREDENTIALS_PERIODS_MAX, KEY_FILE_BYTES_MAX, LINE_FILE_BYTES_MAX,

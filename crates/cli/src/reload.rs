@@ -96,8 +96,9 @@ impl Reloader<'_> {
             answer.notices.push(notice.to_string());
             logging::notice("reload: ", &notice);
         };
-        let config =
-            self.load().inspect_err(|problems| binary::refuse_reload(running, problems, &mut notify))?;
+        let config = self
+            .load()
+            .inspect_err(|problems| binary::refuse_reload(running, problems, &mut notify))?;
         let changes = running.reconfigure(&config, notify).map_err(|error| {
             answer.is_transient = error.is_transient();
             error.problems().to_vec()
@@ -126,7 +127,9 @@ impl Reloader<'_> {
 fn service_changes(changes: &Changes, old: &FullConfig, new: &FullConfig) -> Vec<String> {
     let Changes { added, changed, removed, listeners, .. } = changes;
     let mut lines = Vec::new();
-    for (names, change) in [(added, "is added"), (changed, "has new settings"), (removed, "is removed")] {
+    for (names, change) in
+        [(added, "is added"), (changed, "has new settings"), (removed, "is removed")]
+    {
         lines.extend(names.iter().map(|name| format!("service {name:?} {change}")));
     }
     for service in &new.services {

@@ -16,8 +16,8 @@ use rustbalance_node::{BinaryOptions, PassedSockets, Progress, Running};
 use rustbalance_types::clock;
 use rustbalance_types::redact::REDACTED;
 
-use crate::errors::Context as _;
 use crate::args::{EXIT_CONFIG, EXIT_FAILED, RunArgs};
+use crate::errors::Context as _;
 use crate::logging::{self, inform, warn};
 use crate::package::PACKAGE_FILE;
 use crate::process::start_successor;

@@ -14,8 +14,8 @@ use rustbalance_proxy::config::BackendAddress;
 use rustbalance_vault::control_port;
 use serde_json::{Value, json};
 
-use crate::errors::Context as _;
 use crate::args::Target;
+use crate::errors::Context as _;
 use crate::output::{TextTable, finish, json, show, with_socket};
 use crate::{key, limits, secret_output};
 

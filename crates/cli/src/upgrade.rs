@@ -27,8 +27,8 @@ use serde_json::Value;
 
 pub(crate) use self::reports::ReportSender;
 use self::reports::{ReportReceiver, UpgradeReport};
-use crate::errors::Context as _;
 use crate::args::{EXIT_FAILED, Target};
+use crate::errors::Context as _;
 use crate::limits::HANDOVER_SECONDS_MAX;
 use crate::procfs::ProcessId;
 use crate::{configuration, limits, logging, process, target};

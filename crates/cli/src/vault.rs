@@ -114,9 +114,9 @@ struct KeysRow<'a> {
 pub(crate) fn run(args: &VaultArgs) -> ExitCode {
     match &args.command {
         VaultSubcommand::Status { json: as_json, target } => show_status(target, *as_json),
-        VaultSubcommand::Seal { passphrase_fd, target } => with_socket(target, |socket| {
-            finish(seal(socket, *passphrase_fd))
-        }),
+        VaultSubcommand::Seal { passphrase_fd, target } => {
+            with_socket(target, |socket| finish(seal(socket, *passphrase_fd)))
+        }
         // `all` also erases the keys of the current time periods, which stops publishing.
         VaultSubcommand::Lock { all, target, cluster: true } => {
             send_to_cluster(target, &ClusterVaultCommand::Lock { all: *all })

@@ -76,7 +76,8 @@ impl Program for Nyx {
         self.press(&["Right"], LOG)?;
 
         // `c` clears the log, and `x` asks for a reload, which the server logs.
-        let has_line = |screen: &str| screen.contains("signal (hup)") || screen.contains("reload: ");
+        let has_line =
+            |screen: &str| screen.contains("signal (hup)") || screen.contains("reload: ");
         self.press_until(&["c", "c"], |screen| !has_line(screen))?;
         self.press_until(&["x", "x"], has_line)
     }

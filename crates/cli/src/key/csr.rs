@@ -9,7 +9,7 @@ use rustbalance_vault::certificate_request::{self, CaNonce};
 use rustbalance_vault::unlock::Unlocker;
 use rustbalance_vault::{Credentials, MasterKey};
 
-use super::files::{self};
+use super::files;
 use crate::errors::Context as _;
 use crate::limits::CREDENTIALS_FILE_BYTES_MAX;
 

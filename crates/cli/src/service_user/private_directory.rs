@@ -19,8 +19,8 @@ use nix::libc;
 use nix::sched::{CloneFlags, unshare};
 use nix::unistd::Uid;
 
-use crate::errors::Context as _;
 use super::path_owners;
+use crate::errors::Context as _;
 
 /// Opens the way to `state_dir` for its owner `uid`, if root's `private` closes it.
 pub(super) fn open_way(state_dir: &Path, uid: Uid) -> anyhow::Result<()> {

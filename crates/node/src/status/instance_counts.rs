@@ -74,7 +74,9 @@ fn listed_in(service: &Service, descriptor: &LiveDescriptor) -> usize {
         }
         match externals.iter().find(|external| external.number == number) {
             Some(external)
-                if external.leaves() || external.points().is_empty() || !service.table.is_external_selected(external) =>
+                if external.leaves()
+                    || external.points().is_empty()
+                    || !service.table.is_external_selected(external) =>
             {
                 0
             }
@@ -83,9 +85,8 @@ fn listed_in(service: &Service, descriptor: &LiveDescriptor) -> usize {
         }
     };
     let numbers: BTreeSet<usize> = descriptor.instances().collect();
-    let leads_here = locals
-        .iter()
-        .any(|local| numbers.contains(&local.number()) && is_reached(local));
+    let leads_here =
+        locals.iter().any(|local| numbers.contains(&local.number()) && is_reached(local));
     let without_points = if leads_here { service.table.serving_without_points() } else { 0 };
     numbers.into_iter().map(count).sum::<usize>() + without_points
 }

@@ -10,9 +10,7 @@ use rustbalance_onion::instance_table::LocalInstance;
 use rustbalance_onion::status::ExternalState;
 use rustbalance_onion::{ExternalInstance, Service};
 use rustbalance_runtime::CoreId;
-use rustbalance_status::{
-    Engine, InstanceRole, InstanceState, InstanceStatus, ListenStatus,
-};
+use rustbalance_status::{Engine, InstanceRole, InstanceState, InstanceStatus, ListenStatus};
 use rustbalance_types::clock::{self, rfc3339};
 use rustbalance_types::role::Role;
 

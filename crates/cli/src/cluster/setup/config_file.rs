@@ -11,8 +11,8 @@ use rustbalance_types::{bounded_file, no_follow, whole_file};
 use toml_edit::{ArrayOfTables, DocumentMut, Item, Table, TableLike, Value};
 
 use super::attributes;
-use crate::errors::Context as _;
 use crate::cluster::args::NodeArgs;
+use crate::errors::Context as _;
 use crate::limits::CONFIG_FILE_BYTES_MAX;
 use crate::service_user::path_owners;
 

@@ -17,9 +17,9 @@ use rustbalance_config::FullConfig;
 
 use super::config_file::ConfigFile;
 use super::installation::{Installation, check_listen, wait_for_node};
-use crate::errors::Context as _;
 use crate::args::Target;
 use crate::cluster::args::InitArgs;
+use crate::errors::Context as _;
 use crate::output::print_stdout;
 use crate::target::is_same_file;
 use crate::upgrade;
@@ -51,8 +51,9 @@ pub(crate) fn run(args: &InitArgs, target: &Target, confirmation: &str) -> anyho
     let replaced = file.write().or_else(|error| forget_cluster().and(Err(error)))?;
     print_stdout(&format!("added [cluster] to {path}\n"));
     // If the child itself is killed, the upgrade continues, and needs the new file.
-    let upgraded = user
-        .run(&config, |config| Ok(upgrade::replace(&config.admin_socket()).map_err(|error| error.to_string())));
+    let upgraded = user.run(&config, |config| {
+        Ok(upgrade::replace(&config.admin_socket()).map_err(|error| error.to_string()))
+    });
     if let Err(error) = upgraded? {
         replaced.restore().and_then(|()| forget_cluster()).context(error.clone())?;
         return Err(anyhow!("{error}\n{path} is as it was before"));

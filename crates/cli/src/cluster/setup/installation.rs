@@ -14,8 +14,8 @@ use rustbalance_status::ClusterStatus;
 use rustbalance_types::clock;
 
 use super::config_file::ConfigFile;
-use crate::errors::Context as _;
 use crate::args::Target;
+use crate::errors::Context as _;
 use crate::limits::{NODE_START_SECONDS_MAX, UPGRADE_POLL_MS};
 use crate::package::{PACKAGE_FILE, template_state_dir, with_unit_state_dir};
 use crate::service_user::ServiceUser;

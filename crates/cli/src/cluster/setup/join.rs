@@ -21,9 +21,9 @@ use rustbalance_types::clock;
 
 use super::config_file::format_tables;
 use super::installation::{Installation, check_listen, systemctl, wait_for_node};
-use crate::errors::Context as _;
 use crate::args::Target;
 use crate::cluster::args::JoinArgs;
+use crate::errors::Context as _;
 use crate::importers::escape::shell_word;
 use crate::limits::CONFIRMATION_BYTES_MAX;
 use crate::output::print_stdout;

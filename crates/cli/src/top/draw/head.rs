@@ -10,7 +10,8 @@ use ratatui_core::style::Style;
 use ratatui_core::text::{Line, Span};
 use rustbalance_status::view::{StateLabel, service_label};
 use rustbalance_status::{
-    ClusterStatus, FullStatus, NodeRole, NodeState, ServiceState, ServiceStatus, ServingStep, questions,
+    ClusterStatus, FullStatus, NodeRole, NodeState, ServiceState, ServiceStatus, ServingStep,
+    questions,
 };
 use rustbalance_types::clock;
 
