@@ -1,5 +1,7 @@
 //! `rustbalance reload` says what was applied, what needs a restart, and what is wrong.
 
+use std::os::unix::net::UnixStream;
+
 use serde_json::json;
 use support::program::{NO_NETWORK, Place};
 use support::running::Process;
@@ -88,4 +90,31 @@ fn the_status_shows_a_failed_reload_and_a_pending_restart_until_they_are_mended(
     let status = reload("", &["a", "b"], 0);
     assert_eq!(status["reload"], clean);
     assert_eq!([0, 1].map(|place| &status["services"][place]["name"]), ["a", "b"]);
+}
+
+#[test]
+fn the_visits_at_a_listener_still_count_after_it_is_renewed_or_removed() {
+    let place = Place::new();
+    let configure = |listen: &str| {
+        let service = "[[service]]\nname = 'main'\n[[service.port]]\nvirtual = 80\nhello = true";
+        place.configure(&format!("state_dir = 'state'\n{service}\n{listen}\n{NO_NETWORK}"));
+    };
+    let socket = place.path("listener.sock");
+    let backend = place.path("missing.sock");
+    let port = format!("[[service.port]]\nvirtual = 81\nbackends = ['unix:{}']", backend.display());
+    let listen = format!("{port}\n[[listen]]\naddress = 'unix:{}'\nvirtual = 81", socket.display());
+    configure(&listen);
+    let mut process = Process::start(&place);
+    let _client = UnixStream::connect(&socket).expect("it listens");
+    process.wait_for("the stream is refused", |process| {
+        (process.status()?["recent"]["failed"] == 1).then_some(())
+    });
+    for (listen, refused) in [(format!("{listen}\nbacklog = 9"), json!(1)), (port, json!(null))] {
+        configure(&listen);
+        let answer = place.rustbalance(&["reload", "--socket", "state/admin.sock"]);
+        assert!(answer.out.contains("applied: listeners"), "{answer:?}");
+        let status = process.status().expect("it answers");
+        assert_eq!(status["listens"][0]["streams_refused_total"], refused);
+        assert_eq!(status["recent"]["failed"], 1);
+    }
 }

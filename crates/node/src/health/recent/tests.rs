@@ -16,7 +16,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use rustbalance_config::ServiceConfig;
 use rustbalance_onion::service::permit::Reason;
 use rustbalance_onion::{InstanceEntry, Instances};
-use rustbalance_proxy::config::{BackendAddress, ListenConfig, PortConfig, PortTarget};
+use rustbalance_proxy::config::{PortConfig, PortTarget};
 use rustbalance_proxy::passed::PassedSockets;
 use rustbalance_status::{FullStatus, RecentStatus};
 use rustbalance_types::clock;
@@ -101,7 +101,6 @@ enum Outcome {
 
 struct Process {
     registry: Arc<ServiceRegistry>,
-    listeners: Arc<Listeners>,
     recent: RecentCounts,
     /// The service's proxy and the instance of each introduction.
     introductions: Vec<(Arc<rustbalance_proxy::ServiceProxy>, Arc<InstanceEntry>)>,
@@ -118,7 +117,7 @@ impl Process {
         let listeners = Arc::new(Listeners::new(1, PassedSockets::default(), &registry, &daemons));
         let recent = RecentCounts::new(&registry, &listeners);
         recent.note(&FullStatus::default(), now);
-        Process { registry, listeners, recent, introductions: Vec::new(), onions: Vec::new() }
+        Process { registry, recent, introductions: Vec::new(), onions: Vec::new() }
     }
 
     /// Begins a generation of the service with this key, as a reload does.
@@ -270,34 +269,6 @@ async fn the_counts_agree_with_the_visits_across_reloads_turbo_and_upgrades() {
         }
         assert!(visits.len() > 100, "seed {seed} has made only {} visits", visits.len());
     }
-}
-
-#[tokio::test]
-async fn a_listener_that_is_renewed_or_removed_keeps_its_counts() {
-    let directory = tempfile::tempdir().expect("a temporary directory");
-    let now = clock::now();
-    let process = Process::new(directory.path(), now);
-    let path = directory.path().join("listener.sock");
-    let listen = |backlog| ListenConfig {
-        address: BackendAddress::Unix(path.clone()),
-        service: "gone".to_owned(),
-        virtual_port: Some(80),
-        proxy_protocol: false,
-        backlog,
-    };
-    process.listeners.set(&[listen(10)]).expect("the path is free");
-    let listeners = Arc::clone(&process.listeners);
-    tokio::spawn(async move { listeners.run(0).await });
-    let _client = std::os::unix::net::UnixStream::connect(&path).expect("it listens");
-    while process.figures(now).failed == 0 {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-    process.listeners.set(&[listen(20)]).expect("the path is ours");
-    let renewed = process.listeners.all()[0].status();
-    assert_eq!((renewed.accepted_total, renewed.streams_refused_total), (1, 1));
-    assert_eq!(process.figures(now).failed, 1);
-    process.listeners.end();
-    assert_eq!(process.figures(now).failed, 1);
 }
 
 /// A status with these counts of streams; the first bytes took 1 ms (`fast`) or 5 ms (`slow`).
