@@ -265,7 +265,7 @@ tests:
               summary: The backends of main:80 stay full
               runbook: docs/monitoring.md#rustbalancebackendsfull
 
-  - name: one of two backends down, and the only one of another port in maintenance
+  - name: one of two backends down, and the only one of another port drained
     interval: 1m
     input_series:
       - {series: 'rustbalance_backend_state{service="main",port="80",backend="a",state="up"}', values: '0x5'}
@@ -289,6 +289,55 @@ tests:
             exp_annotations:
               summary: No backend of main:81 takes streams
               runbook: docs/monitoring.md#rustbalancenobackend
+
+  - name: planned maintenance is silent for hours, unless the other backend dies meanwhile
+    interval: 1m
+    input_series:
+      - {series: 'rustbalance_service_serving{service="planned",level="down"}', values: '1x400'}
+      - {series: 'rustbalance_service_failing_step{service="planned",step="backend"}', values: '1x400'}
+      - {series: 'rustbalance_service_state{service="planned",state="degraded"}', values: '1x400'}
+      - {series: 'rustbalance_backend_state{service="planned",port="80",backend="a",state="up"}', values: '0x400'}
+      - {series: 'rustbalance_backend_state{service="planned",port="80",backend="a",state="down"}', values: '0x400'}
+      - {series: 'rustbalance_backend_state{service="planned",port="80",backend="a",state="maintenance"}', values: '1x400'}
+      - {series: 'rustbalance_service_serving{service="broken",level="down"}', values: '1x400'}
+      - {series: 'rustbalance_service_failing_step{service="broken",step="backend"}', values: '1x400'}
+      - {series: 'rustbalance_service_state{service="broken",state="degraded"}', values: '1x400'}
+      - {series: 'rustbalance_backend_state{service="broken",port="80",backend="a",state="up"}', values: '0x400'}
+      - {series: 'rustbalance_backend_state{service="broken",port="80",backend="a",state="down"}', values: '0x400'}
+      - {series: 'rustbalance_backend_state{service="broken",port="80",backend="a",state="maintenance"}', values: '1x400'}
+      - {series: 'rustbalance_backend_state{service="broken",port="80",backend="b",state="up"}', values: '0x400'}
+      - {series: 'rustbalance_backend_state{service="broken",port="80",backend="b",state="down"}', values: '1x400'}
+      - {series: 'rustbalance_backend_state{service="broken",port="80",backend="b",state="maintenance"}', values: '0x400'}
+    alert_rule_test:
+      - alertname: RustBalanceNoBackend
+        eval_time: 1h
+        exp_alerts:
+          - exp_labels: {severity: critical, service: broken, port: '80'}
+            exp_annotations:
+              summary: 'No backend of broken:80 takes streams'
+              runbook: docs/monitoring.md#rustbalancenobackend
+      - alertname: RustBalanceNoClientServed
+        eval_time: 1h
+        exp_alerts:
+          - exp_labels: {severity: critical, service: broken, step: backend}
+            exp_annotations:
+              summary: 'No new client of broken gets through: the step backend fails'
+              runbook: docs/monitoring.md#rustbalancenoclientserved
+      - alertname: RustBalanceServiceDegraded
+        eval_time: 1h
+        exp_alerts:
+          - exp_labels: {severity: warning, service: broken, state: degraded}
+            exp_annotations:
+              summary: 'broken is degraded'
+              runbook: docs/monitoring.md#rustbalanceservicedegraded
+      - {alertname: RustBalanceLongMaintenance, eval_time: 359m}
+      - alertname: RustBalanceLongMaintenance
+        eval_time: 362m
+        exp_alerts:
+          - exp_labels: {severity: warning, service: planned}
+            exp_annotations:
+              summary: 'planned has refused clients for six hours of maintenance'
+              runbook: docs/monitoring.md#rustbalancelongmaintenance
 
   - name: an instance that failed, so that fewer serve than are wanted
     interval: 1m

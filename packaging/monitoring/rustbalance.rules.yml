@@ -6,6 +6,18 @@
 groups:
   - name: rustbalance
     rules:
+      # Planned work: a backend of the port is in maintenance, and none is down.
+      - record: rustbalance:port_in_maintenance
+        expr: |
+          sum without (backend, state) (rustbalance_backend_state{state="maintenance"}) > 0
+            unless sum without (backend, state) (rustbalance_backend_state{state="down"}) > 0
+
+      # The service refuses clients during such work. RustBalanceNoBackend covers its other ports.
+      - record: rustbalance:service_in_maintenance
+        expr: |
+          sum without (port) (rustbalance:port_in_maintenance)
+            and ignoring (step) rustbalance_service_failing_step{step="backend"} == 1
+
       - alert: RustBalanceDown
         expr: up{job="rustbalance"} == 0
         for: 2m
@@ -20,6 +32,7 @@ groups:
           rustbalance_service_failing_step{step!="process"} == 1
             and ignoring (step, level) rustbalance_service_serving{level="down"} == 1
             unless ignoring (step, state) rustbalance_service_state{state=~"starting|publishing"} == 1
+            unless ignoring (step) rustbalance:service_in_maintenance
         for: 2m
         labels: {severity: critical}
         annotations:
@@ -36,7 +49,9 @@ groups:
           runbook: docs/monitoring.md#rustbalanceservicenotready
 
       - alert: RustBalanceServiceDegraded
-        expr: rustbalance_service_state{state="degraded"} == 1
+        expr: |
+          rustbalance_service_state{state="degraded"} == 1
+            unless ignoring (state) rustbalance:service_in_maintenance
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -192,12 +207,22 @@ groups:
           runbook: docs/monitoring.md#rustbalancebackenddown
 
       - alert: RustBalanceNoBackend
-        expr: sum without (backend, state) (rustbalance_backend_state{state="up"}) == 0
+        expr: |
+          sum without (backend, state) (rustbalance_backend_state{state="up"}) == 0
+            unless rustbalance:port_in_maintenance
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "No backend of {{ $labels.service }}:{{ $labels.port }} takes streams"
           runbook: docs/monitoring.md#rustbalancenobackend
+
+      - alert: RustBalanceLongMaintenance
+        expr: rustbalance:service_in_maintenance
+        for: 6h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.service }} has refused clients for six hours of maintenance"
+          runbook: docs/monitoring.md#rustbalancelongmaintenance
 
       - alert: RustBalanceInstanceFailed
         expr: rustbalance_instance_state{state="failed"} == 1
