@@ -1,13 +1,18 @@
 //! The operator of a busy site: health checks behind real servers, the list of circuits, and
 //! commands that hold through a reload and an upgrade.
 
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::sync::Arc;
 
 use nix::sys::signal::Signal;
 use rustbalance_lab::client::fresh_user;
 use rustbalance_lab::{Lab, free_port, wait_until};
+use rustbalance_types::sync::Mutex;
 use serde_json::{Value, json};
+use support::manual::recipe_in;
+use support::nginx::Nginx;
 
 use crate::backends::{haproxy_that_says, rustbalance};
 use crate::service::{Service, Spec, echo, echoes, reaches};
@@ -97,7 +102,7 @@ fn the_list_of_circuits_names_the_greedy_one_and_the_large_download_for_a_ban() 
     let open = |user: &str| client.stream(&service.onion, 80, user);
     let [greedy, modest, large] = [(); 3].map(|()| fresh_user());
     let streams = [&greedy; 12].into_iter().chain([&modest; 2]).map(|user| open(user));
-    let _streams: Vec<_> = streams.collect::<Result<_, _>>().expect("the service serves");
+    let mut streams: Vec<_> = streams.collect::<Result<_, _>>().expect("the service serves");
     // The bytes of ended streams count too.
     for _ in 0..10 {
         assert!(echoes(&mut open(&large).expect("the service serves"), 5_000));
@@ -112,13 +117,66 @@ fn the_list_of_circuits_names_the_greedy_one_and_the_large_download_for_a_ban() 
     let id = listed[0]["circuit"].as_str().expect("an id");
     run(&service, &format!("circuit ban {id}"));
     assert!(open(&greedy).is_err() && open(&modest).is_ok());
+    let goes_on = Vec::from_iter(streams.iter_mut().map(|stream| echoes(stream, 5)));
+    assert_eq!(goes_on, [[false; 12].as_slice(), &[true; 2]].concat());
     let table = run(&service, "circuit list");
-    assert!(
-        table.lines().nth(1).is_some_and(|row| row.starts_with(id) && row.ends_with("banned")),
-        "{table}"
-    );
+    assert!(table.lines().any(|row| row.starts_with(id) && row.ends_with("banned")), "{table}");
     let (worked, said) = rustbalance(&service, &["admission", "reset"]);
     assert!(!worked && said.contains("[service.pow]"), "{said}");
+}
+
+#[test]
+fn the_recipe_for_nginx_limits_each_circuit_by_itself_and_logs_an_address_to_ban() {
+    let (lab, client) = crate::lab();
+    // While the test holds this lock, the application answers nothing.
+    let pause = Arc::new(Mutex::new(()));
+    let paused = Arc::clone(&pause);
+    let application = rustbalance_lab::backend(move |mut stream| {
+        let head = BufReader::new(&stream).lines().map_while(Result::ok);
+        head.take_while(|line| !line.is_empty()).for_each(drop);
+        drop(paused.lock());
+        let _ = stream.write_all(b"HTTP/1.0 204 No Content\r\n\r\n");
+    });
+    let application = application.expect("loopback has ports");
+    let address = support::free_address().to_string();
+    let block = |language, changes: &[_]| {
+        recipe_in("docs/tasks/backends.md", "Limits by circuit in nginx", language, changes)
+    };
+    let dir = tempfile::tempdir().expect("a temporary directory can be made");
+    let server =
+        block("nginx", &[("127.0.0.1:8080", &*address), ("127.0.0.1:3000", &*application)]);
+    let nginx = Nginx::start(dir.path(), &server, &address);
+    let service_lines = block("toml", &[("= 80\n", "= 81\n"), ("127.0.0.1:8080", &*address)]);
+    let service = Service::start(lab, &Spec { service_lines, ..Spec::default() });
+    let [hasty, greedy, modest] = [(); 3].map(|()| fresh_user());
+    let ask = |user: &str, requests: usize| {
+        let mut stream = client.stream(&service.onion, 81, user).expect("the service serves");
+        let request = "HEAD / HTTP/1.1\r\nHost: site\r\n\r\n";
+        stream.write_all(request.repeat(requests).as_bytes()).expect("the stream is open");
+        let lines = BufReader::new(stream).lines().map_while(Result::ok);
+        lines.filter_map(|line| line.strip_prefix("HTTP/1.1 ")?[..3].parse::<u16>().ok())
+    };
+
+    let held = pause.lock();
+    let waiting = Vec::from_iter((0..20).map(|_| ask(&greedy, 1)));
+    wait_for(&service, "four are refused", |_| nginx.log().matches("limiting conn").count() == 4);
+    let mut other = ask(&modest, 1);
+    drop(held);
+    let statuses = waiting.into_iter().filter_map(|mut statuses| statuses.next());
+    assert_eq!(statuses.filter(|status| *status == 204).count(), 16);
+    assert_eq!(other.next(), Some(204));
+
+    let mut flood = ask(&hasty, 400);
+    let statuses = Vec::from_iter(flood.by_ref().take(400));
+    assert!(statuses[..50] == [204; 50] && statuses.contains(&429), "{statuses:?}");
+    assert_eq!(ask(&modest, 1).next(), Some(204));
+    let log = nginx.log();
+    let logged = log.rsplit("client: ").next().and_then(|rest| rest.split(',').next());
+    run(&service, &format!("circuit ban {}", logged.expect("nginx logs the client")));
+    wait_for(&service, "the open stream ends", |status| {
+        status["circuits"]["ended_operator_total"] == 1
+    });
+    assert_eq!(flood.next(), None);
 }
 
 #[test]

@@ -87,5 +87,8 @@ fn a_stream_beyond_the_limit_closes_the_circuit_only_with_over_limit_close() {
         // After a close, the client may try the sixth stream again on a new circuit.
         assert!(stream().is_none() || !goes_on, "the sixth stream is refused");
         assert!(streams.iter_mut().all(|stream| echoes(stream, 5) == goes_on), "{over_limit}");
+        let status = service.service_status();
+        assert_eq!(status["circuits"]["refused_streams_total"], 1, "{over_limit}");
+        assert_eq!(crate::service::sum_of_instances(&status, "streams_refused_total"), 1);
     }
 }

@@ -2,6 +2,7 @@
 
 mod added;
 mod bad_input;
+mod bans;
 mod clients;
 mod cluster_setup;
 mod commands;
@@ -9,6 +10,7 @@ mod containers;
 mod control_port;
 mod cpus;
 mod csr;
+mod deploys;
 mod directory;
 mod disks;
 mod holders;

@@ -1,5 +1,5 @@
-//! A backend that returns from maintenance is checked before it gets streams. The streams come from
-//! a listener, which needs no Tor.
+//! A backend that returns from maintenance is checked before it gets streams, and one that only
+//! closes shows it. The streams come from a listener, which needs no Tor.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -81,4 +81,25 @@ fn a_backend_gets_no_stream_between_its_maintenance_and_a_good_check() {
     wait_for(0, "up", "ok");
     does(&["backend", "drain", &other]);
     assert_eq!(visit(front), "mmmm");
+}
+
+#[test]
+fn a_tunnel_to_a_dead_server_fails_its_clients_and_its_row_says_so() {
+    let tunnel = rustbalance_lab::backend(drop).expect("loopback has ports");
+    let (place, front) = (Place::new(), free_address());
+    place.configure(&format!(
+        "state_dir = 'state'\n[turbo]\ninstances = 1\n[[listen]]\naddress = '{front}'\n\
+         virtual = 80\n[[service]]\n[[service.port]]\nvirtual = 80\n\
+         backends = ['{tunnel}']\n{NO_NETWORK}"
+    ));
+    let mut process = Process::start(&place);
+    for _ in 0..3 {
+        let read = TcpStream::connect(front).and_then(|mut stream| stream.read(&mut [0]));
+        assert_eq!(read.ok(), Some(0));
+    }
+    process.wait_for("three have failed", |process| {
+        (process.status()?["recent"]["failed"] == 3).then_some(())
+    });
+    let listed = place.rustbalance(&["backend", "list", "--config", "rustbalance.toml"]);
+    assert!(listed.out.contains("closed it without an answer"), "{listed:?}");
 }

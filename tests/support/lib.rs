@@ -18,6 +18,7 @@ pub mod introducer;
 pub mod machine;
 pub mod manual;
 pub mod named;
+pub mod nginx;
 pub mod nodes;
 pub mod offline;
 pub mod over;

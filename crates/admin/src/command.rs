@@ -95,10 +95,11 @@ pub enum AdminCommand {
     Admission(AdmissionRequest, Responder<Vec<ServiceAdmission>>),
     /// List at most so many circuits: those with the most streams and the most bytes.
     ListCircuits(u16, Responder<Vec<BusyCircuit>>),
-    /// Set the verdict on a client's circuit. Answers whether it was stored.
-    SetVerdict(VerdictRequest, Responder<bool>),
-    /// Close a client's circuit. Answers whether it was open.
-    CloseCircuit(CircuitId, Responder<bool>),
+    /// Set the verdict on a client's circuit. A ban also ends its open streams. Answers with
+    /// the circuit's id as the list has it, if the verdict was stored.
+    SetVerdict(VerdictRequest, Responder<Option<CircuitId>>),
+    /// Close a client's circuit. Answers with that id too, if the circuit was open.
+    CloseCircuit(CircuitId, Responder<Option<CircuitId>>),
     /// List, add or remove authorized clients.
     Clients(ClientsCommand, Responder<ClientsAnswer>),
     /// Add a service at run time.

@@ -42,7 +42,9 @@ impl CircuitAction {
     /// Returns the question that precedes the action.
     pub fn question(self, circuit: CircuitId) -> String {
         match self {
-            CircuitAction::Ban => format!("Ban circuit {circuit} for an hour?"),
+            CircuitAction::Ban => {
+                format!("Ban circuit {circuit} for an hour, and end its streams?")
+            }
             CircuitAction::Close => format!("Close circuit {circuit}, with all its streams?"),
         }
     }

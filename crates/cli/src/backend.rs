@@ -1,16 +1,19 @@
 //! `rustbalance backend`: lists the backends of the running process, and stops or resumes sending
 //! new streams to one of them.
 
+mod wait;
+
 use std::path::Path;
 use std::process::ExitCode;
 
+use anyhow::Result;
 use clap::{Args, Subcommand};
 use rustbalance_admin::{BackendCommand, BackendRequest, client};
 use rustbalance_status::FullStatus;
 use serde_json::Value;
 
 use crate::args::Target;
-use crate::output::{json, show};
+use crate::output::{finish, json, print_stdout, show, with_socket};
 use crate::status::backend_table;
 
 /// Arguments of `backend`.
@@ -18,6 +21,7 @@ use crate::status::backend_table;
 #[command(after_help = "Examples:\n  \
         rustbalance backend list\n  \
         rustbalance backend drain 127.0.0.1:8080       no new streams; open ones go on\n  \
+        rustbalance backend drain --wait 127.0.0.1:8080   and wait for their end\n  \
         rustbalance backend maintenance unix:/run/app.sock   no health checks either\n  \
         rustbalance backend ready 127.0.0.1:8080       as before\n\n\
         A backend keeps this state until the next command or the end of the process, also over a \
@@ -42,11 +46,27 @@ pub(crate) enum BackendSubcommand {
         target: Target,
     },
     /// Send no new streams to a backend; open streams continue
-    Drain(BackendCommandArgs),
+    Drain {
+        /// Wait until the backend has no open stream
+        #[arg(long)]
+        wait: bool,
+
+        /// Which backend is meant.
+        #[command(flatten)]
+        backend: BackendCommandArgs,
+    },
     /// Send no new streams to a backend, and stop its health checks
     Maintenance(BackendCommandArgs),
     /// Send streams to a backend again
-    Ready(BackendCommandArgs),
+    Ready {
+        /// Check the backend anew, and wait until it is up
+        #[arg(long)]
+        wait: bool,
+
+        /// Which backend is meant.
+        #[command(flatten)]
+        backend: BackendCommandArgs,
+    },
 }
 
 /// Which backend is meant.
@@ -77,9 +97,11 @@ pub(crate) fn run(args: &BackendArgs) -> ExitCode {
                 if *as_json { json(&backends_json(status)) } else { format_backends(status) }
             })
         }
-        BackendSubcommand::Drain(args) => send_command(args, BackendCommand::Drain),
-        BackendSubcommand::Maintenance(args) => send_command(args, BackendCommand::Maintenance),
-        BackendSubcommand::Ready(args) => send_command(args, BackendCommand::Ready),
+        BackendSubcommand::Drain { wait, backend } => send(backend, BackendCommand::Drain, *wait),
+        BackendSubcommand::Maintenance(backend) => {
+            send(backend, BackendCommand::Maintenance, false)
+        }
+        BackendSubcommand::Ready { wait, backend } => send(backend, BackendCommand::Ready, *wait),
     }
 }
 
@@ -102,18 +124,31 @@ fn format_backends(status: &FullStatus) -> String {
     tables.collect::<Vec<_>>().join("\n")
 }
 
-/// Sends `command` to the running process, and prints the backend's new state.
-fn send_command(args: &BackendCommandArgs, command: BackendCommand) -> ExitCode {
+/// Sends `command` to the running process.
+fn send(args: &BackendCommandArgs, command: BackendCommand, waits: bool) -> ExitCode {
     let request = BackendRequest {
         address: args.address.clone(),
         service: args.service.clone(),
         port: args.port,
         order: command,
     };
-    let state = command.effect();
-    let ask = |socket: &Path| request.send(socket);
-    show(&args.target, ask, |ports_changed| match ports_changed {
-        1 => format!("{} {state}\n", args.address),
-        _ => format!("{} {state}, at {ports_changed} ports\n", args.address),
-    })
+    with_socket(&args.target, |socket| finish(carry_out(socket, &request, waits)))
+}
+
+/// Sends `request`, and prints the backend's new state. With `waits`, returns after its effect.
+fn carry_out(socket: &Path, request: &BackendRequest, waits: bool) -> Result<()> {
+    let BackendRequest { address, order, .. } = request;
+    let is_ready = *order == BackendCommand::Ready;
+    if waits && is_ready {
+        wait::forget_checks(socket, request)?;
+    }
+    print_stdout(&match request.send(socket)? {
+        1 => format!("{address} {}\n", order.effect()),
+        ports_changed => format!("{address} {}, at {ports_changed} ports\n", order.effect()),
+    });
+    if waits {
+        wait::until_done(socket, request)?;
+        print_stdout(&format!("{address} {}\n", if is_ready { "is up" } else { "has no stream" }));
+    }
+    Ok(())
 }

@@ -25,7 +25,7 @@ use crate::output::{TextTable, bytes, json, or_dash, show, variant_name};
         rustbalance circuit close 1/666\n  \
         rustbalance circuit close fc00:dead:beef:4dad:0:1:0:29a\n\n\
         A backend with proxy_protocol gets the ID in the PROXY header. Circuits that arrive at a \
-        [[listen]] belong to a C tor daemon: close them at its control port.")]
+        [[listen]] belong to another program, so `close` only ends their streams.")]
 pub(crate) struct CircuitArgs {
     /// The subcommand.
     #[command(subcommand)]
@@ -50,7 +50,7 @@ pub(crate) enum CircuitSubcommand {
         #[command(flatten)]
         target: Target,
     },
-    /// Send a circuit's streams to the lane `banned`, or refuse them if it has no backend
+    /// End a circuit's streams; refuse its new ones, or send them to the lane `banned`
     Ban(VerdictArgs),
     /// Send a circuit's streams to the lane `preferred`
     Prefer(VerdictArgs),
@@ -117,7 +117,7 @@ pub(crate) fn run(args: &CircuitArgs) -> ExitCode {
         CircuitSubcommand::Close { circuit, target } => show(
             target,
             |socket| client::close_circuit(socket, *circuit),
-            |()| format!("{circuit} is closed\n"),
+            |listed| format!("{listed} is closed\n"),
         ),
     }
 }
@@ -137,10 +137,10 @@ fn circuit_table(circuits: &[BusyCircuit]) -> String {
 fn send_verdict(circuit: CircuitId, verdict: Verdict, seconds: u64, target: &Target) -> ExitCode {
     let lifetime = Duration::from_secs(seconds);
     let request = VerdictRequest { circuit, verdict, lifetime };
-    let confirmation = match verdict {
-        Verdict::Normal => format!("{circuit} is neither banned nor preferred\n"),
-        Verdict::Preferred => format!("{circuit} is preferred for {seconds} s\n"),
-        Verdict::Banned => format!("{circuit} is banned for {seconds} s\n"),
+    let confirmation = |listed: &CircuitId| match verdict {
+        Verdict::Normal => format!("{listed} is neither banned nor preferred\n"),
+        Verdict::Preferred => format!("{listed} is preferred for {seconds} s\n"),
+        Verdict::Banned => format!("{listed} is banned for {seconds} s\n"),
     };
-    show(target, |socket| request.send(socket), |()| confirmation)
+    show(target, |socket| request.send(socket), confirmation)
 }

@@ -48,6 +48,9 @@ pub(crate) const HYDRA_SWAP_SECONDS_WAIT_MAX: u64 = 90;
 /// The poll interval of `rustbalance upgrade`.
 pub(crate) const UPGRADE_POLL_MS: u64 = 100;
 
+/// The poll interval of `--wait` in `rustbalance backend`. Each poll makes a whole status.
+pub(crate) const BACKEND_POLL_MS: u64 = 250;
+
 /// The poll interval of `rustbalance service add --wait`.
 pub(crate) const SERVICE_POLL_MS: u64 = 100;
 

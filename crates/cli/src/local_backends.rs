@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use rustbalance_config::{DASHBOARD_SERVICE, FullConfig};
 use rustbalance_proxy::config::{BackendAddress, PortTarget};
+use rustbalance_proxy::reach::NO_SOURCE_ADDRESS;
 use rustbalance_types::socket_file;
 
 use crate::limits;
@@ -82,9 +83,11 @@ fn connect_unix(path: &Path) -> io::Result<()> {
 }
 
 fn advice(error: &io::Error) -> &'static str {
-    if error.kind() == io::ErrorKind::PermissionDenied {
-        "let this user write to the socket, and search the directories above it"
-    } else {
-        "start the backend, or correct its address"
+    match error.kind() {
+        io::ErrorKind::PermissionDenied => {
+            "let this user write to the socket, and search the directories above it"
+        }
+        io::ErrorKind::AddrNotAvailable => NO_SOURCE_ADDRESS,
+        _ => "start the backend, or correct its address",
     }
 }

@@ -7,8 +7,8 @@ use std::time::SystemTime;
 use clap::Args;
 use rustbalance_admin::client;
 use rustbalance_status::view::{
-    ShownBackendState, addresses_text, age, engine_word, format_seconds, instance_label,
-    service_label,
+    ShownBackendState, addresses_text, age, check_text, engine_word, format_seconds,
+    instance_label, is_stale, service_label, unchecked_text,
 };
 use rustbalance_status::{BackendStatus, ClusterStatus, FullStatus, ServiceStatus, questions};
 use rustbalance_types::clock;
@@ -249,7 +249,9 @@ fn backend_summary(service: &ServiceStatus) -> String {
         .render();
     for backend in &service.backends {
         let error = backend.last_error.as_ref().map(|_| last_error(backend, now));
-        for note in addresses_text(backend).into_iter().chain(error) {
+        let unchecked =
+            unchecked_text(backend, now).filter(|_| is_stale(backend.reached_at.as_deref(), now));
+        for note in [addresses_text(backend), unchecked, error].into_iter().flatten() {
             text.push_str(&format!("{}: {note}\n", backend.address));
         }
     }
@@ -281,7 +283,8 @@ fn backend_columns(
 pub(crate) fn backend_table(service: &ServiceStatus) -> String {
     let now = clock::wall();
     backend_columns(service, str::to_owned)
-        .column("check", |backend| text_or_dash(backend.check.as_deref()))
+        .column("unanswered", |backend| backend.unanswered_total)
+        .column("check", |backend| text_or_dash(check_text(backend, now).as_deref()))
         .column("for", |backend| or_dash(ShownBackendState::of(backend).age(backend, now)))
         .column("connect", |backend| or_dash(backend.recent_connect))
         .column("first byte", |backend| or_dash(backend.recent_first_byte))
@@ -327,6 +330,7 @@ fn daemon_table(status: &FullStatus) -> String {
 #[cfg(test)]
 mod tests {
     use rustbalance_status::testing;
+    use rustbalance_types::clock;
     use serde_json::json;
 
     use super::{format_readiness, format_status};
@@ -442,6 +446,27 @@ mod tests {
         }
         assert!(text.lines().all(|line| line.chars().count() <= 100), "{text}");
         assert_eq!(text.matches('é').count(), 300);
+    }
+
+    #[test]
+    fn a_quiet_service_says_that_its_backend_is_not_checked_and_when_it_was_reached() {
+        let text = |unchecked: bool| {
+            let at = clock::rfc3339(clock::wall() - std::time::Duration::from_secs(750));
+            let text = text_with(|status| {
+                status["serving"] = json!({ "level": "up" });
+                status["recent"] = json!({ "last_served_at": at });
+                status["services"][0]["backends"] = json!([{ "address": "127.0.0.1:1",
+                    "state": "up", "unchecked": unchecked, "reached_at": at }]);
+            });
+            Vec::from_iter(text.split_whitespace()).join(" ")
+        };
+        for part in [
+            "Reachable? yes, when last visited;",
+            "backends not checked: 1, last reached 12 min ago",
+            "127.0.0.1:1: not checked, last reached 12 min ago",
+        ] {
+            assert!(text(true).contains(part) && !text(false).contains(part), "{}", text(true));
+        }
     }
 
     #[test]

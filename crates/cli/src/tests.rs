@@ -60,7 +60,8 @@ fn the_other_commands_are_read() {
     assert!(matches!(
         read("backend drain 127.0.0.1:80 --service a --port 80 --socket s"),
         Ok(Cli { command: CliCommand::Backend(args) })
-            if matches!(&args.command, BackendSubcommand::Drain(one) if one.port == Some(80))
+            if matches!(&args.command, BackendSubcommand::Drain { backend, .. }
+                if backend.port == Some(80))
     ));
     assert!(matches!(
         read("backend list --json"),

@@ -15,6 +15,7 @@ mod check;
 mod checker;
 mod cluster;
 mod command_line;
+mod connection_limits;
 mod control;
 mod ctor;
 mod defaults;

@@ -32,7 +32,7 @@ const CARRIED: &[(&str, &str)] = &[
          queue_max queue_timeout_s idle_timeout_s half_close_timeout_s slow_start_s \
          proxy_protocol check",
     ),
-    ("backends", "address weight backup connections_max lane"),
+    ("backends", "address weight backup check connections_max lane"),
     ("[service.port.check]", "kind path host status tls interval_s timeout_s rise fall strict"),
     ("[vault]", "warn_days memory rejoin"),
     (

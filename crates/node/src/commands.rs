@@ -49,7 +49,9 @@ pub(crate) struct CommandRunner {
 
 impl Administered for CommandRunner {
     fn status(&self) -> FullStatus {
-        full_status(&self.process.components)
+        let mut status = full_status(&self.process.components);
+        status.old_process = self.running_old_process().is_some();
+        status
     }
 
     fn descriptors(&self) -> Vec<PublishedStatus> {

@@ -149,6 +149,11 @@ impl ServeStream for SharedStreamProxy {
     fn closes_circuits(&self) -> bool {
         self.0.proxy.closes_circuits()
     }
+
+    fn note_stream_limit(&self) {
+        self.0.local.counters.note_stream_refused();
+        self.0.proxy.note_stream_limit();
+    }
 }
 
 impl DataCore {

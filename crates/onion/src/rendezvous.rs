@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 use rustbalance_runtime::{self as runtime, Mailbox};
 use rustbalance_tor::attempts::{BuildTimes, CircuitAttempts};
 use rustbalance_tor::circuits::CircuitError;
-use rustbalance_tor::engine::ClientArrival;
+use rustbalance_tor::engine::{ClientArrival, RefusalCounter};
 use rustbalance_tor::stack::CircuitPool;
 use rustbalance_tor::stack::native::pool_engine;
 use rustbalance_types::clock;
@@ -94,6 +94,8 @@ pub(crate) async fn run(
         local.circuits.set_native();
         engine.report_ready_stems(&local.entry.ready_stems);
     }
+    let counting = serve.clone();
+    let on_refusal: RefusalCounter = Arc::new(move || counting.note_stream_limit());
     loop {
         let mut request = local.rendezvous.recv().await;
         let open_guard = local.counters.open_rendezvous();
@@ -109,7 +111,11 @@ pub(crate) async fn run(
         let context = Arc::clone(&context);
         let serve = serve.clone();
         let streams_max = context.settings.streams_per_circuit_max;
-        let limit = StreamLimit { streams_max, closes_circuit: serve.closes_circuits() };
+        let limit = StreamLimit {
+            streams_max,
+            closes_circuit: serve.closes_circuits(),
+            on_refusal: Arc::clone(&on_refusal),
+        };
         let received = request.received;
         let connecting = connect_in_time(Arc::clone(&context), pool.clone(), request, limit, slot);
         // Boxed: the task lives as long as the session, and would otherwise keep the memory of this

@@ -4,7 +4,8 @@
 //! ```text
 //!   Connected --client sends--> Asked --backend sends--> Answered
 //!       |                         '--the stream ends--> counted as unanswered
-//!       '--backend sends first--> Answered
+//!       |--backend sends first--> Answered
+//!       '--backend closes at once--> Closed, and counted as unanswered
 //! ```
 //!
 //! Each stream has a [`StreamWatch`], which writes to its backend's [`BackendActivity`] at these
@@ -23,8 +24,11 @@ use rustbalance_types::clock::{self, rfc3339};
 use rustbalance_types::histogram::Histogram;
 use rustbalance_types::sync::Mutex;
 
-use crate::ending::Cut;
-use crate::limits::{BACKEND_BYTES_UNREPORTED_MAX, BACKEND_SILENT_MS, CHECK_OVERDUE_MS_MAX};
+use crate::ending::{Cut, Side};
+use crate::limits::{
+    BACKEND_BYTES_UNREPORTED_MAX, BACKEND_CLOSES_AT_ONCE_MS, BACKEND_SILENT_MS,
+    CHECK_OVERDUE_MS_MAX,
+};
 
 /// Counts the answers of all backends of one service, and of the built-in page. The counts remain
 /// when a reload removes a backend.
@@ -54,6 +58,8 @@ pub(crate) struct BackendActivity {
     asked_in_a_row: AtomicU64,
     /// When a stream last got its first byte, in [`now_ms`]; 0 before the first.
     answered_at_ms: AtomicU64,
+    /// When the backend last accepted a stream or passed a check, in [`now_ms`]; 0 before that.
+    reached_at_ms: AtomicU64,
     /// Why a connection or a check last failed, and when, in [`now_ms`].
     last_error: Mutex<Option<(String, u64)>>,
 }
@@ -65,6 +71,8 @@ enum AnswerPhase {
     Connected,
     /// The client has sent bytes, and the backend has not.
     Asked,
+    /// The backend has closed without a byte, while the client was waiting for one.
+    Closed,
     /// The client has got bytes.
     Answered,
 }
@@ -131,6 +139,10 @@ impl BackendActivity {
         *self.last_error.lock() = Some((error, now_ms()));
     }
 
+    pub(crate) fn note_reached(&self) {
+        self.reached_at_ms.store(now_ms(), Relaxed);
+    }
+
     /// Whether a stream has got its first byte within the time that an overdue check waits.
     pub(crate) fn has_recent_answer(&self) -> bool {
         let answered_at_ms = self.answered_at_ms.load(Relaxed);
@@ -145,6 +157,8 @@ impl BackendActivity {
         let (last_error, last_error_at_ms) = last_error.unzip();
         let mut status = BackendStatus::default();
         status.silent_since = is_silent.then(|| timestamp(asked_at_ms));
+        status.reached_at =
+            Some(self.reached_at_ms.load(Relaxed)).filter(|at| *at != 0).map(timestamp);
         status.last_error = last_error;
         status.last_error_at = last_error_at_ms.map(timestamp);
         status.bytes_in_total = self.bytes_in_total.load(Relaxed);
@@ -187,6 +201,21 @@ impl StreamWatch {
         add_bytes(&mut self.bytes_out, bytes, &self.backend.bytes_out_total);
     }
 
+    /// Records that the backend sends no more bytes. A server may close a connection that has been
+    /// idle for a while, and any connection that its `client` has ended.
+    pub(crate) fn note_backend_done(&mut self, client: &Side) {
+        let at_once = Duration::from_millis(BACKEND_CLOSES_AT_ONCE_MS);
+        match self.phase {
+            _ if !client.is_open() => return,
+            AnswerPhase::Connected if self.waited() < at_once => self.note_asked(),
+            AnswerPhase::Asked => {}
+            _ => return,
+        }
+        self.phase = AnswerPhase::Closed;
+        self.backend
+            .note_error("accepted a connection, and closed it without an answer".to_owned());
+    }
+
     /// Records how the stream has ended. Without this call, it counts as [`Cut::Dropped`].
     pub(crate) fn note_end(&mut self, cut: Option<Cut>) {
         self.cut = cut;
@@ -222,7 +251,7 @@ impl Drop for StreamWatch {
         if let Some(cut) = self.cut {
             backend.service.note_cut(cut);
         }
-        if self.phase != AnswerPhase::Asked {
+        if matches!(self.phase, AnswerPhase::Connected | AnswerPhase::Answered) {
             if matches!(self.cut, Some(Cut::Backend | Cut::Limit)) {
                 backend.service.interrupted_total.fetch_add(1, Relaxed);
             }
@@ -252,8 +281,10 @@ fn add_bytes(unreported: &mut u64, bytes: usize, total: &AtomicU64) {
 mod tests {
     use std::sync::Arc;
 
-    use super::{BackendActivity, StreamWatch, now_ms};
-    use crate::limits::{BACKEND_BYTES_UNREPORTED_MAX, BACKEND_SILENT_MS};
+    use super::{BackendActivity, Duration, Side, StreamWatch, now_ms};
+    use crate::limits::{
+        BACKEND_BYTES_UNREPORTED_MAX, BACKEND_CLOSES_AT_ONCE_MS, BACKEND_SILENT_MS,
+    };
 
     /// Whether the backend counts as silent if nothing more happens.
     fn falls_silent(backend: &BackendActivity) -> bool {
@@ -288,6 +319,20 @@ mod tests {
         drop(asking(&backend));
         assert!(falls_silent(&backend));
         assert_eq!(backend.service.status().unanswered_total, 2);
+    }
+
+    #[test]
+    fn a_close_is_no_failure_after_an_idle_time_or_after_the_clients_end() {
+        let backend = Arc::new(BackendActivity::default());
+        let mut idle = StreamWatch::new(&backend);
+        idle.waits_since -= Duration::from_millis(BACKEND_CLOSES_AT_ONCE_MS);
+        idle.note_backend_done(&Side::default());
+        drop(idle);
+        let mut ended = Side::default();
+        ended.note_end_of_file();
+        StreamWatch::new(&backend).note_backend_done(&ended);
+        let status = backend.status(0);
+        assert_eq!((status.unanswered_total, status.last_error), (0, None));
     }
 
     #[test]

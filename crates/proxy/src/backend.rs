@@ -123,7 +123,7 @@ impl BackendSlot {
         let connecting = self.endpoint.path.connect(kind, circuit, port);
         let connected = match runtime::timeout(timeout, connecting).await {
             Ok(Ok(connection)) => Ok(connection),
-            Ok(Err(error)) if self.is_shortage(&error) => Err(ConnectError::Exhausted(error)),
+            Ok(Err(error)) if is_exhaustion(&error) => Err(ConnectError::Exhausted(error)),
             Ok(Err(error)) => Err(ConnectError::Refused(error)),
             Err(_) => Err(ConnectError::Timeout),
         };
@@ -137,15 +137,6 @@ impl BackendSlot {
             Err(error) => self.note_failure(error),
         }
         connected
-    }
-
-    /// Whether `error` says nothing about the backend. A name can have an IPv6 address on a machine
-    /// without IPv6, and the error is then the same as for a lack of local ports.
-    fn is_shortage(&self, error: &io::Error) -> bool {
-        let is_unusable = error.kind() == io::ErrorKind::AddrNotAvailable
-            && self.backend.is_host_name()
-            && !self.endpoint.was_reached();
-        is_exhaustion(error) && !is_unusable
     }
 
     /// Starts or lengthens the back-off if the endpoint is at fault. Reports the failure.
@@ -203,13 +194,15 @@ impl Backend {
         }
     }
 
-    /// Applies the operator's command. A backend that leaves maintenance at a port with checks gets
-    /// no stream before its next check. Returns whether it waits for that check.
+    /// Applies the operator's command. A backend that leaves maintenance is down until its next
+    /// check, and gets no stream before. Without checks it is down until it accepts a connection.
+    /// Returns whether the backend leaves maintenance.
     pub(crate) fn set_command(&self, command: BackendCommand, rule: CheckRule) -> bool {
-        let is_returning = self.command() == BackendCommand::Maintenance
-            && command != BackendCommand::Maintenance
-            && rule != CheckRule::None;
-        if is_returning {
+        let is_returning =
+            self.command() == BackendCommand::Maintenance && command != BackendCommand::Maintenance;
+        if is_returning && rule == CheckRule::None {
+            self.endpoints().iter().for_each(|endpoint| endpoint.note_refused(false));
+        } else if is_returning {
             self.update_checks(|checks| *checks = CheckRecord::returning());
         }
         // A stream that sees the command sees that verdict too.
@@ -332,6 +325,7 @@ impl Backend {
 
     /// Records that `endpoint` has accepted a connection or passed a check.
     pub(crate) fn note_healthy(&self, endpoint: &Endpoint) {
+        self.activity.note_reached();
         if endpoint.note_healthy() {
             self.note_state();
         }
@@ -376,6 +370,8 @@ impl Backend {
         status.check = self.last_check();
         status.untried =
             status.connect_times.count() == 0 && status.check.is_none() && status.failed_total == 0;
+        status.unchecked =
+            rule == CheckRule::None && !matches!(self.address, BackendAddress::Handler(_));
         status.last_resort = self.port_state(rule) == BackendAvailability::Slow;
         if self.is_host_name() {
             let endpoints = self.endpoints();

@@ -49,7 +49,7 @@ pub enum BackendAddress {
 
 impl BackendAddress {
     /// Returns the address as text for log lines above debug level: an onion address is redacted.
-    pub(crate) fn in_log(&self) -> String {
+    pub fn in_log(&self) -> String {
         match self {
             BackendAddress::Onion { port, .. } => format!("{REDACTED}:{port}"),
             other => other.to_string(),
@@ -86,6 +86,9 @@ pub struct BackendConfig {
     pub connections_max: Option<u32>,
     /// The class of circuits that the backend serves: normal, preferred or banned.
     pub lane: Verdict,
+    /// Whether the port's health check leaves this backend out.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub skips_check: bool,
 }
 
 impl From<BackendAddress> for BackendConfig {
@@ -96,6 +99,7 @@ impl From<BackendAddress> for BackendConfig {
             backup: false,
             connections_max: None,
             lane: Verdict::Normal,
+            skips_check: false,
         }
     }
 }

@@ -41,7 +41,7 @@ pub enum StreamOutcome {
     Idle,
     /// The client ended the stream, and the backend then neither sent nor closed in time.
     Left,
-    /// The stream's circuit exceeded its limit of bytes per second.
+    /// The stream's circuit exceeded its limit of bytes per second, or was banned.
     OverLimit,
 }
 

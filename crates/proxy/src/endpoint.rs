@@ -51,10 +51,10 @@ pub(crate) enum Preference {
     Hung,
 }
 
-/// How the results of health checks count at a port.
+/// How the results of health checks count for a backend of a port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CheckRule {
-    /// The port has no checks.
+    /// The backend is not checked.
     None,
     /// An endpoint that is down, and has not given a wrong answer, is the last resort.
     Lenient,

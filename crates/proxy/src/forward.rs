@@ -228,8 +228,12 @@ pub(crate) async fn forward(
 impl Forward {
     /// Forward bytes in both directions; ready when the stream has ended, or exceeds a limit.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<StreamOutcome, GateRefusal>> {
+        self.meter.check_permit(cx)?;
         self.carry(cx)?;
         let StreamEnding { client, backend, .. } = &self.ending;
+        if self.outward.is_closed {
+            self.meter.watch.note_backend_done(client);
+        }
         let is_inward_done = self.inward.is_closed || backend.refuses();
         let has_answer_stopped = self.ending.is_discarding_over() && !self.outward.is_closed;
         if client.has_failed() || (is_inward_done && has_answer_stopped) {

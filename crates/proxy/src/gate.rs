@@ -8,8 +8,8 @@
 //!                       '--> GateRefusal: the stream gets an END, or the circuit closes
 //! ```
 //!
-//! Without limits and verdicts the table is not used, so it costs neither time nor memory. When a
-//! circuit closes, its gate and its verdict are removed.
+//! Without limits and verdicts no circuit gets a gate. When a circuit closes, its gate and its
+//! verdict are removed.
 //!
 //! **When the table is full**, the gates with the least valuable information ([`GateValue`]) are
 //! evicted first. Among gates of equal value, the least recently used go first. A gate with an
@@ -23,6 +23,7 @@ use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::atomic::{AtomicU8, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, MutexGuard};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use rustbalance_runtime::time;
@@ -32,6 +33,7 @@ use rustbalance_types::sync::{Mutex, RwLock};
 
 use crate::config::{CircuitLimits, OverLimit, Rate};
 use crate::limits;
+use crate::open_streams::{OpenStreams, StreamRegistration};
 use crate::status::Verdict;
 
 /// Microseconds since the first call; never 0.
@@ -235,6 +237,8 @@ pub(crate) struct Gates {
     shards: [Mutex<Shard>; SHARDS],
     /// Chooses the shard of a circuit.
     hasher: RandomState,
+    /// Every admitted stream, with or without a gate.
+    pub(crate) open_streams: OpenStreams,
     /// [`CircuitsStatus`] describes this counter and those below it.
     refused_streams_total: AtomicU64,
     refused_rate_total: AtomicU64,
@@ -257,6 +261,11 @@ impl Gates {
 
     pub(crate) fn limits(&self) -> Arc<CircuitLimits> {
         Arc::clone(&self.limits.read())
+    }
+
+    /// Counts a stream that an instance has refused at `streams_per_circuit_max`.
+    pub(crate) fn note_stream_limit(&self) {
+        self.refused_streams_total.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Counts a request for a port that is not served, and returns how to refuse it.
@@ -315,20 +324,6 @@ impl Gates {
         shard.gates.get(&circuit).map_or(Verdict::Normal, |gate| gate.verdict(now_us()))
     }
 
-    /// Returns the circuits that have a gate and open streams, with the number of those.
-    pub(crate) fn open_streams(&self) -> Vec<(CircuitId, u32)> {
-        let mut found = Vec::new();
-        for shard in &self.shards {
-            let shard = shard.lock();
-            let counts = shard
-                .gates
-                .iter()
-                .map(|(circuit, gate)| (*circuit, gate.open_streams.load(Ordering::Relaxed)));
-            found.extend(counts.filter(|(_, streams)| *streams > 0));
-        }
-        found
-    }
-
     /// Admits a new stream of `circuit`. `banned_are_served` is whether the stream's port has a
     /// backend for banned circuits.
     ///
@@ -339,9 +334,11 @@ impl Gates {
         circuit: CircuitId,
         banned_are_served: bool,
     ) -> Result<StreamPermit, GateRefusal> {
+        // Before the verdict is read: a ban then either refuses the stream, or finds it.
+        let registration = self.open_streams.register(circuit);
         let limits = self.limits();
         if limits.is_none() && (banned_are_served || self.verdict(circuit) != Verdict::Banned) {
-            return Ok(StreamPermit(None));
+            return Ok(StreamPermit { entry: None, registration });
         }
         let now = now_us();
         let (stream, open) = self.count_stream(circuit, limits, now);
@@ -356,13 +353,13 @@ impl Gates {
         {
             return Err(stream.refuse(&self.refused_rate_total));
         }
-        Ok(StreamPermit(Some(Box::new(stream))))
+        Ok(StreamPermit { entry: Some(Box::new(stream)), registration })
     }
 
     /// Gives `permit` the gate of its circuit even if no limit applies, so that it can count slots.
     pub(crate) fn attach(self: &Arc<Gates>, permit: &mut StreamPermit, circuit: CircuitId) {
         permit
-            .0
+            .entry
             .get_or_insert_with(|| Box::new(self.count_stream(circuit, self.limits(), now_us()).0));
     }
 
@@ -385,6 +382,7 @@ impl Gates {
         status.refused_rate_total = self.refused_rate_total.load(Ordering::Relaxed);
         status.refused_banned_total = self.refused_banned_total.load(Ordering::Relaxed);
         status.ended_bytes_total = self.ended_bytes_total.load(Ordering::Relaxed);
+        status.ended_operator_total = self.open_streams.ended_total();
         status.unknown_ports_total = self.unknown_ports_total.load(Ordering::Relaxed);
         status.forgotten_total = self.forgotten_total.load(Ordering::Relaxed);
         status.not_remembered_total = self.not_remembered_total.load(Ordering::Relaxed);
@@ -405,10 +403,13 @@ impl Gates {
     }
 }
 
-/// An admitted stream, which counts as open until this is dropped. Contains `None` if no limit
-/// applies.
+/// An admitted stream, which counts as open until this is dropped.
 #[derive(Debug)]
-pub(crate) struct StreamPermit(Option<Box<StreamEntry>>);
+pub(crate) struct StreamPermit {
+    /// `None` if no limit applies.
+    entry: Option<Box<StreamEntry>>,
+    registration: StreamRegistration,
+}
 
 /// An open stream of a circuit that has a gate.
 #[derive(Debug)]
@@ -449,19 +450,26 @@ impl StreamPermit {
     /// Returns a permit without limits.
     #[cfg(test)]
     pub(crate) fn unlimited() -> StreamPermit {
-        StreamPermit(None)
+        let circuit = CircuitId { instance: 0, serial: 0 };
+        StreamPermit { entry: None, registration: OpenStreams::default().register(circuit) }
+    }
+
+    /// Ready when the operator has ended the circuit's streams; the caller must end the stream.
+    pub(crate) fn poll_revoked(&mut self, cx: &mut Context<'_>) -> Poll<GateRefusal> {
+        self.registration.poll_end_request(cx).map(|()| GateRefusal { closes_circuit: false })
     }
 
     /// Records whether the stream holds a slot that counts towards its circuit's greed.
     pub(crate) fn set_has_slot(&mut self, has_slot: bool) {
-        if let Some(stream) = &mut self.0 {
+        if let Some(stream) = &mut self.entry {
             stream.set_has_slot(has_slot);
         }
     }
 
     /// Whether the circuit holds so many slots that it gets none of a backend's reserve.
     pub(crate) fn is_greedy(&self) -> bool {
-        let slots = self.0.as_ref().map_or(0, |stream| stream.gate.slots.load(Ordering::Relaxed));
+        let slots =
+            self.entry.as_ref().map_or(0, |stream| stream.gate.slots.load(Ordering::Relaxed));
         slots >= limits::GREEDY_SLOTS_MIN
     }
 
@@ -470,7 +478,7 @@ impl StreamPermit {
     /// # Errors
     /// [`GateRefusal`] if the circuit exceeds its byte rate; the caller must end the stream.
     pub(crate) fn count_bytes(&self, bytes: usize) -> Result<(), GateRefusal> {
-        let Some(stream) = &self.0 else { return Ok(()) };
+        let Some(stream) = &self.entry else { return Ok(()) };
         let Some(rate) = stream.limits.bytes else { return Ok(()) };
         if stream.gate.bytes.take(bytes as u64, rate, now_us(), true) {
             return Ok(());

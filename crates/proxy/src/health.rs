@@ -1,8 +1,9 @@
 //! Runs the health checks of backends, and resolves their host names. The control core runs
 //! [`watch`] for each service, so that no data core waits for a backend that does not answer.
 //!
-//! A backend without configured checks is probed only from the time it refuses a stream until it
-//! accepts a connection again. Otherwise its recovery would go unnoticed while no clients arrive.
+//! A backend without configured checks is probed only from the time it refuses a stream, or leaves
+//! maintenance, until it accepts a connection. Otherwise its recovery would go unnoticed while no
+//! clients arrive.
 
 pub(crate) mod answer;
 mod connection;
@@ -28,8 +29,8 @@ use crate::config::has_onion_backend;
 use crate::config::{BackendAddress, CheckConfig, CheckRequest};
 use crate::endpoint::{CheckRule, Endpoint};
 use crate::limits::{
-    BACKEND_RETRY_MS, CHECK_OUTAGE_SPEED_UP, CHECK_OVERDUE_MS_MAX, CHECK_OVERDUE_PAUSES_MAX,
-    ONION_CHECK_SECONDS_DEFAULT,
+    BACKEND_RETRY_MS, CHECK_HOST_DEFAULT, CHECK_OUTAGE_SPEED_UP, CHECK_OVERDUE_MS_MAX,
+    CHECK_OVERDUE_PAUSES_MAX, ONION_CHECK_SECONDS_DEFAULT,
 };
 use crate::name::HostName;
 use crate::port::{Port, PortBackend};
@@ -67,15 +68,31 @@ pub(crate) enum CheckError {
     /// The backend answered with this status, which the check does not expect.
     #[error("status {0}")]
     Status(u16),
+    /// The same, where the server may have refused the default `Host` header.
+    #[error(
+        "status {0}; if the server does not accept the name {CHECK_HOST_DEFAULT:?}, set `host` in \
+         [service.port.check]"
+    )]
+    StatusForDefaultHost(u16),
 }
 
 impl CheckError {
+    /// Returns the error for a wrong `status`. A server refuses a name that is not its own as a bad
+    /// or forbidden request, as an unknown site, or as misdirected (RFC 9110, section 15.5.20).
+    fn of_status(status: u16, host: &str) -> CheckError {
+        match status {
+            400 | 403 | 404 | 421 if host == CHECK_HOST_DEFAULT => {
+                Self::StatusForDefaultHost(status)
+            }
+            _ => Self::Status(status),
+        }
+    }
+
     /// Whether this process or machine ran out of a resource, so that the failure says nothing
-    /// about the backend. `EADDRNOTAVAIL` does not count as a shortage, because it may be
-    /// permanent, for example on a machine without IPv6.
+    /// about the backend.
     fn is_local_shortage(&self) -> bool {
         let (CheckError::Refused(error) | CheckError::BrokeOff(error)) = self else { return false };
-        is_exhaustion(error) && error.kind() != io::ErrorKind::AddrNotAvailable
+        is_exhaustion(error)
     }
 }
 
@@ -86,7 +103,9 @@ fn outcome(result: &Result<(), CheckError>) -> CheckOutcome {
         Ok(()) => CheckOutcome::Passed,
         Err(E::Silent(_)) => CheckOutcome::Unanswered,
         Err(E::Refused(_) | E::Unreached(_) | E::BrokeOff(_) | E::Closed) => CheckOutcome::Broken,
-        Err(E::Tls(_) | E::Answer(_) | E::Status(_)) => CheckOutcome::Wrong,
+        Err(E::Tls(_) | E::Answer(_) | E::Status(_) | E::StatusForDefaultHost(_)) => {
+            CheckOutcome::Wrong
+        }
     }
 }
 
@@ -124,7 +143,8 @@ async fn watch_ports(ports: Arc<[Port]>) {
 async fn watch_backend(port: &Port, entry: &PortBackend) {
     let backend = &*entry.backend;
     let recovery = || recovery_check(backend, port.config.connect_timeout);
-    let check = &port.config.check.clone().unwrap_or_else(recovery);
+    let check =
+        &port.config.check.clone().filter(|_| !entry.config.skips_check).unwrap_or_else(recovery);
     let (on_change, mut changed) = watch::channel(());
     let mut look_ups = std::pin::pin!(look_up(backend, port.config.resolve_interval, &on_change));
     let mut watched: Vec<Arc<Endpoint>> = Vec::new();
@@ -156,8 +176,8 @@ struct WatchedEndpoint<'a> {
 /// The rest of a check that has connected and timed out.
 type OverdueCheck<'a> = BoxFuture<'a, Result<(), CheckError>>;
 
-/// Returns the check for a port without configured checks. It runs only after the backend has
-/// refused a stream.
+/// Returns the check for a backend without configured checks. It runs only while the backend is
+/// down.
 fn recovery_check(backend: &Backend, timeout: Duration) -> CheckConfig {
     let interval = match backend.address {
         // Each probe is a stream through Tor, so probe less often.
@@ -223,7 +243,7 @@ impl WatchedEndpoint<'_> {
         let backend = &self.entry.backend;
         // For a backend that is an onion service, wait until Tor is ready.
         self.endpoint.path.ready().await;
-        let is_checked = self.port.check_rule != CheckRule::None;
+        let is_checked = self.entry.check_rule != CheckRule::None;
         if backend.command() == BackendCommand::Maintenance
             || !(is_checked || self.endpoint.has_refused())
         {
@@ -238,6 +258,12 @@ impl WatchedEndpoint<'_> {
                 let text = result.as_ref().map_or_else(ToString::to_string, |()| "ok".to_owned());
                 checks.last_result = Some(text);
             });
+        } else if let Err(error) = &result
+            && !has_onion_backend(&self.port.config.target)
+            && !backend.is_unused_address(&self.endpoint)
+        {
+            // The error of an onion backend may name the service and relays.
+            backend.activity.note_error(error.to_string());
         }
         if result.is_ok() && !self.endpoint.verdict().is_down() {
             backend.note_healthy(&self.endpoint);
@@ -247,7 +273,7 @@ impl WatchedEndpoint<'_> {
 
     /// Returns the time until the next check, give or take a tenth.
     fn pause(&self) -> Duration {
-        let is_outage = self.port.check_rule == CheckRule::Lenient
+        let is_outage = self.entry.check_rule == CheckRule::Lenient
             && self.endpoint.verdict().is_down()
             && !has_onion_backend(&self.port.config.target)
             && self.port.best_preference(self.entry.config.lane).is_none();
@@ -341,7 +367,7 @@ impl WatchedEndpoint<'_> {
             let piece = connection.receive().await.map_err(CheckError::BrokeOff)?;
             match response.feed(&piece)? {
                 Some(status) if expected.contains(&status) => return Ok(()),
-                Some(status) => return Err(CheckError::Status(status)),
+                Some(status) => return Err(CheckError::of_status(status, host)),
                 None if piece.is_empty() => return Err(CheckError::Closed),
                 None => {}
             }

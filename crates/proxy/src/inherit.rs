@@ -6,6 +6,7 @@ use rustbalance_status::{BackendState, BackendStatus};
 use crate::ServiceProxy;
 use crate::check_record::CheckVerdict;
 use crate::endpoint::CheckRule;
+use crate::port::PortBackend;
 use crate::status::BackendCommand;
 
 impl ServiceProxy {
@@ -14,17 +15,14 @@ impl ServiceProxy {
     pub fn inherit_backend(&self, old: &BackendStatus) {
         let ports = self.ports();
         let Some(port) = ports.iter().find(|port| port.serves(old.virtual_port)) else { return };
-        let mut backends = port.backends.iter().map(|entry| &entry.backend);
-        let Some(backend) = backends.find(|backend| backend.address.to_string() == old.address)
-        else {
-            return;
-        };
+        let is_named = |entry: &&PortBackend| entry.backend.address.to_string() == old.address;
+        let Some(entry) = port.backends.iter().find(is_named) else { return };
         let command = match old.state {
             BackendState::Draining => BackendCommand::Drain,
             BackendState::Maintenance => BackendCommand::Maintenance,
             _ => BackendCommand::Ready,
         };
-        self.command_backend(port, backend, command);
+        self.command_backend(entry, command);
         let Some(result) = old.check.as_deref() else { return };
         let verdict = match old.state {
             BackendState::Up => CheckVerdict::Passing,
@@ -33,8 +31,8 @@ impl ServiceProxy {
             // A stream finds any other fault by itself, and goes to another backend.
             _ => return,
         };
-        if port.check_rule != CheckRule::None && !backend.is_host_name() {
-            backend.update_checks(|checks| checks.inherit(verdict, result));
+        if entry.check_rule != CheckRule::None && !entry.backend.is_host_name() {
+            entry.backend.update_checks(|checks| checks.inherit(verdict, result));
         }
     }
 }

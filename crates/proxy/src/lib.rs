@@ -61,6 +61,7 @@ pub mod limits;
 pub mod listener;
 mod meter;
 mod name;
+mod open_streams;
 pub mod passed;
 mod pipes;
 mod port;
@@ -72,6 +73,8 @@ mod settings;
 pub mod status;
 mod stream;
 
+use std::collections::BTreeMap;
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -94,7 +97,7 @@ use self::idle::IdleTimeouts;
 pub use self::idle_limit::IdleLimit;
 pub use self::listener::handoff;
 use self::meter::Meter;
-use self::port::{Choice, Port, StreamNeeds};
+use self::port::{Choice, Port, PortBackend, StreamNeeds};
 use self::queue::{QueueEntry, QueueLane};
 use self::reach::{Reach, SocketKind};
 pub use self::settings::ProxySettings;
@@ -185,9 +188,9 @@ impl ServiceProxy {
         let ports = self.ports();
         let mut found = 0;
         for range in ports.iter().filter(|range| port.is_none_or(|port| range.serves(port))) {
-            for backend in range.backends.iter().map(|entry| &entry.backend) {
-                if backend.address.to_string() == address {
-                    self.command_backend(range, backend, command);
+            for entry in &range.backends {
+                if entry.backend.address.to_string() == address {
+                    self.command_backend(entry, command);
                     found += 1;
                 }
             }
@@ -195,8 +198,8 @@ impl ServiceProxy {
         found
     }
 
-    fn command_backend(&self, port: &Port, backend: &Backend, command: BackendCommand) {
-        if backend.set_command(command, port.check_rule) {
+    fn command_backend(&self, entry: &PortBackend, command: BackendCommand) {
+        if entry.backend.set_command(command, entry.check_rule) {
             // The checks start over at once, and those that began earlier are dropped.
             self.backends_changed.send_replace(());
         }
@@ -224,6 +227,18 @@ impl ServiceProxy {
         self.gates.set_verdict(circuit, verdict, lifetime)
     }
 
+    /// End the streams that a client's circuit has open or waiting, and return their number. The
+    /// circuit stays.
+    pub fn end_streams(&self, circuit: CircuitId) -> usize {
+        self.gates.open_streams.end(circuit)
+    }
+
+    /// Count a stream that never reaches the proxy, because its instance has refused it at
+    /// `streams_per_circuit_max`.
+    pub fn note_stream_limit(&self) {
+        self.gates.note_stream_limit();
+    }
+
     /// Drop the state of a client's circuit that has closed, including its verdict.
     pub fn circuit_closed(&self, circuit: CircuitId) {
         self.gates.forget(circuit);
@@ -239,9 +254,10 @@ impl ServiceProxy {
         self.gates.status()
     }
 
-    /// Returns the open streams of each circuit for which a limit makes the proxy count them.
-    pub fn counted_streams(&self) -> Vec<(CircuitId, u32)> {
-        self.gates.open_streams()
+    /// Returns the number of open streams of each circuit that has come through a listener.
+    pub fn listener_streams(&self) -> BTreeMap<CircuitId, u64> {
+        let first = CircuitId { instance: limits::LISTEN_INSTANCE_FIRST, serial: 0 };
+        self.gates.open_streams.counts_from(first)
     }
 
     /// Returns the verdict on a client's circuit.
@@ -356,11 +372,7 @@ impl ServiceProxy {
                     let party = incoming.party();
                     waiting = waiting.or_else(|| port.queue.enter(party, lane, queue_max, timeout));
                     let yields_turn = lane.is_greedy || !stream.tried.is_empty();
-                    let may_retry = match &mut waiting {
-                        Some(waiting) => waiting.wait(yields_turn).await,
-                        None => false,
-                    };
-                    if !may_retry {
+                    if !wait_for_turn(waiting.as_mut(), yields_turn, &mut permit).await {
                         return Err(refuse(incoming, EndReason::ResourceLimit, counters).await);
                     }
                     // Forget which backends refused this stream: by now they are in back-off or
@@ -440,6 +452,21 @@ struct ConnectedStream<C> {
     timeouts: IdleTimeouts,
     /// Until they are dropped, these hold the backend's slot and count the stream as open.
     guards: (BackendSlot, OpenGuard),
+}
+
+/// Waits in the queue, if the stream has found a place there. Returns whether the stream may try
+/// the backends again.
+async fn wait_for_turn(
+    waiting: Option<&mut QueueEntry>,
+    yields_turn: bool,
+    permit: &mut StreamPermit,
+) -> bool {
+    let Some(waiting) = waiting else { return false };
+    tokio::select! {
+        biased;
+        _ = poll_fn(|cx| permit.poll_revoked(cx)) => false,
+        may_retry = waiting.wait(yields_turn) => may_retry,
+    }
 }
 
 /// Returns the END reason for a client whose last connection attempt failed with `error`.

@@ -67,6 +67,11 @@ const _: () = assert!(BACKEND_ALL_DOWN_MS_MAX <= BACKEND_BACK_OFF_MS_MAX);
 
 // Measuring backends.
 
+/// A backend that closes a new connection within this time, without a byte, has failed the client.
+/// A tunnel to a dead server takes one round trip, and servers keep an idle connection for 2 s or
+/// more.
+pub(crate) const BACKEND_CLOSES_AT_ONCE_MS: u64 = 1_000;
+
 /// A backend is shown as *silent* once a client's request is this old and the backend has answered
 /// no stream since. A web server answers much sooner, and a Tor client waits much longer.
 pub(crate) const BACKEND_SILENT_MS: u64 = 5_000;
@@ -102,6 +107,9 @@ pub(crate) const CHECK_OUTAGE_SPEED_UP: u32 = 8;
 /// The most bytes that a health check reads to find the final HTTP status line. Interim responses
 /// count too, so this leaves room for some `103 Early Hints`.
 pub(crate) const CHECK_HEAD_BYTES_MAX: usize = 32 * 1024;
+
+/// The default `Host` header of an HTTP check.
+pub const CHECK_HOST_DEFAULT: &str = "localhost";
 
 /// The size of a health check's read buffer.
 pub(crate) const CHECK_PIECE_BYTES: usize = 1024;

@@ -2,6 +2,7 @@
 //! of the stream's circuit.
 
 use std::sync::Arc;
+use std::task::{Context, Poll};
 
 use rustbalance_types::counters::InstanceCounters;
 
@@ -19,6 +20,14 @@ pub(crate) struct Meter {
 }
 
 impl Meter {
+    /// Fails if the operator has ended the circuit's streams. Otherwise that wakes the task.
+    pub(crate) fn check_permit(&mut self, cx: &mut Context<'_>) -> Result<(), GateRefusal> {
+        match self.permit.poll_revoked(cx) {
+            Poll::Ready(refusal) => Err(refusal),
+            Poll::Pending => Ok(()),
+        }
+    }
+
     /// Count bytes from the client; fails if the circuit exceeds a limit.
     pub(crate) fn add_in(&mut self, bytes: usize) -> Result<(), GateRefusal> {
         self.watch.add_in(bytes);

@@ -37,6 +37,7 @@ use crate::status::BackendCommand;
 pub(crate) struct PortBackend {
     pub(crate) backend: Arc<Backend>,
     pub(crate) config: BackendConfig,
+    pub(crate) check_rule: CheckRule,
 }
 
 impl PortBackend {
@@ -51,7 +52,6 @@ impl PortBackend {
 #[derive(Debug)]
 pub(crate) struct Port {
     pub(crate) config: PortConfig,
-    pub(crate) check_rule: CheckRule,
     /// Whether a backend has a connection limit, so that each circuit's slots are counted.
     pub(crate) has_reserve: bool,
     /// The backends, in the order of the configuration; none if the port serves the built-in test
@@ -127,22 +127,20 @@ impl Port {
         let port_backend = |entry: &BackendConfig| PortBackend {
             backend: backend(&entry.address),
             config: entry.clone(),
+            check_rule: match config.check.as_ref().filter(|_| !entry.skips_check) {
+                None => CheckRule::None,
+                Some(check) if check.is_strict => CheckRule::Strict,
+                Some(_) => CheckRule::Lenient,
+            },
         };
         let backends: Vec<PortBackend> = configs.iter().map(port_backend).collect();
-        let check_rule = match &config.check {
-            None => CheckRule::None,
-            Some(check) if check.is_strict => CheckRule::Strict,
-            Some(_) => CheckRule::Lenient,
-        };
-        if check_rule == CheckRule::None {
-            for entry in &backends {
-                entry.backend.update_checks(|checks| *checks = CheckRecord::default());
-            }
+        for entry in backends.iter().filter(|entry| entry.check_rule == CheckRule::None) {
+            entry.backend.update_checks(|checks| *checks = CheckRecord::default());
         }
         let weights = backends.iter().map(|entry| (entry.backend.key, entry.config.weight));
         let selector = Selector::new(config.balance, weights);
         let has_reserve = configs.iter().any(|entry| entry.connections_max.is_some());
-        Port { config, check_rule, has_reserve, backends, selector, queue }
+        Port { config, has_reserve, backends, selector, queue }
     }
 
     pub(crate) fn serves(&self, virtual_port: u16) -> bool {
@@ -174,7 +172,7 @@ impl Port {
         let is_sticky = self.config.balance == Balance::Circuit;
         let sticky = is_sticky.then(|| circuit_number::of(stream.circuit));
         let rank_of = |entry: &PortBackend, endpoint: &Arc<Endpoint>| {
-            let mut preference = endpoint.preference(self.check_rule)?;
+            let mut preference = endpoint.preference(entry.check_rule)?;
             if stream.timed_out.contains(&entry.backend.key) || endpoint.is_obsolete_for(sticky) {
                 preference = preference.max(Preference::InBackOff);
             }
@@ -263,7 +261,7 @@ impl Port {
     pub(crate) fn best_preference(&self, lane: Verdict) -> Option<Preference> {
         let best = |(_, entry): (usize, &PortBackend)| {
             let endpoints = entry.backend.endpoints();
-            endpoints.iter().filter_map(|endpoint| endpoint.preference(self.check_rule)).min()
+            endpoints.iter().filter_map(|endpoint| endpoint.preference(entry.check_rule)).min()
         };
         self.ready(lane).filter_map(best).min()
     }
@@ -309,15 +307,17 @@ impl Port {
     pub(crate) fn state(&self) -> BackendAvailability {
         let normal = self.backends.iter().filter(|entry| entry.config.lane == Verdict::Normal);
         normal
-            .map(|entry| entry.backend.port_state(self.check_rule))
+            .map(|entry| entry.backend.port_state(entry.check_rule))
             .min()
             .unwrap_or(BackendAvailability::Open)
     }
 
     pub(crate) fn status(&self) -> impl Iterator<Item = BackendStatus> + '_ {
         self.backends.iter().map(|entry| {
-            let mut status = entry.backend.status(self.check_rule);
+            let mut status = entry.backend.status(entry.check_rule);
             status.virtual_port = self.config.virtual_first;
+            status.virtual_last =
+                Some(self.config.virtual_last).filter(|last| *last != status.virtual_port);
             status.queued = self.queue.waiting();
             status.queue_refused_total = self.queue.refused_total();
             status

@@ -9,11 +9,15 @@ use std::time::Duration;
 use rustbalance_runtime::kernel_socket::KernelSocket;
 use rustbalance_runtime::{self as runtime, net};
 use rustbalance_types::stream::{Apart, CircuitId, OpenOnion};
-use socket2::SockAddr;
+use socket2::{SockAddr, Socket, Type};
 
 use crate::config::BackendAddress;
 use crate::handler::{Handler, Handlers};
 use crate::limits;
+
+/// Why a backend such as `[::1]` cannot be reached on a machine without IPv6.
+pub const NO_SOURCE_ADDRESS: &str =
+    "this machine has no address from which to connect, as when IPv6 is off";
 
 /// Everything that the proxy needs to connect to backends that are not sockets.
 #[derive(Clone, Debug, Default)]
@@ -182,7 +186,19 @@ async fn connect_socket(address: &SockAddr, kind: SocketKind) -> io::Result<net:
             Err(error) if error.kind() == io::ErrorKind::WouldBlock && address.is_unix() => {
                 runtime::sleep(Duration::from_millis(limits::BACKEND_QUEUE_FULL_WAIT_MS)).await;
             }
+            Err(error) if lacks_source_address(address, &error) => {
+                return Err(io::Error::new(io::ErrorKind::NetworkUnreachable, NO_SOURCE_ADDRESS));
+            }
             connected => return connected,
         }
     }
+}
+
+/// Whether a connection to `address` has failed because the machine has no address for its own end.
+/// `connect(2)` reports a lack of local ports with the same error. A UDP socket tells the two
+/// apart: it has other ports, and connecting it sends nothing.
+fn lacks_source_address(address: &SockAddr, error: &io::Error) -> bool {
+    let is_unavailable = |error: &io::Error| error.kind() == io::ErrorKind::AddrNotAvailable;
+    let connect = || Socket::new(address.domain(), Type::DGRAM, None)?.connect(address);
+    is_unavailable(error) && connect().as_ref().is_err_and(is_unavailable)
 }

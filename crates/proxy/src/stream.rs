@@ -180,6 +180,7 @@ pub(crate) async fn run(
 impl<C: ClientStream, R: BackendRead, W: BackendWrite> Relay<C, R, W> {
     /// Relay bytes in both directions; ready when the stream has ended, or exceeds a limit.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<StreamOutcome, GateRefusal>> {
+        self.meter.check_permit(cx)?;
         let is_inward_done = self.poll_inward(cx)?.is_ready();
         let is_outward_done = self.poll_outward(cx)?.is_ready();
         let StreamEnding { client, backend, .. } = &self.ending;
@@ -363,6 +364,7 @@ impl<C: ClientStream, R: BackendRead, W: BackendWrite> Relay<C, R, W> {
             }
             Err(_) => self.ending.backend.note_read_error(),
         }
+        self.meter.watch.note_backend_done(&self.ending.client);
         self.outward.note_source_done(&self.ending.backend, &self.ending.client);
         Poll::Ready(Ok(()))
     }

@@ -42,6 +42,7 @@ pub fn service_refusals(service: &ServiceStatus) -> u64 {
         + circuits.refused_rate_total
         + circuits.refused_banned_total
         + circuits.ended_bytes_total
+        + circuits.ended_operator_total
         + circuits.unknown_ports_total
         + service.pow.as_ref().map_or(0, |pow| pow.trimmed_total + pow.expired_total)
 }

@@ -19,6 +19,9 @@ pub struct FullStatus {
     pub version: String,
     /// The process id.
     pub pid: u32,
+    /// Whether the old process of an upgrade still runs. Its streams are not in this status.
+    #[serde(default)]
+    pub old_process: bool,
     /// When the process started its cores (RFC 3339, UTC).
     pub started_at: Option<String>,
     /// Log lines that were lost because no program read them.

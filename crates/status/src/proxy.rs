@@ -10,6 +10,9 @@ pub struct BackendStatus {
     /// The virtual port, or the first port of a range.
     #[serde(rename = "virtual")]
     pub virtual_port: u16,
+    /// The last port of a range; `None` for a single port.
+    #[serde(default)]
+    pub virtual_last: Option<u16>,
     /// The backend's address.
     pub address: String,
     /// Whether the backend gets streams.
@@ -27,6 +30,12 @@ pub struct BackendStatus {
     pub queue_refused_total: u64,
     /// Whether neither a stream nor a health check has tried the backend yet.
     pub untried: bool,
+    /// Whether the backend has no health check, so that only a stream finds out that it has died.
+    #[serde(default)]
+    pub unchecked: bool,
+    /// When the backend last accepted a stream or passed a check.
+    #[serde(default)]
+    pub reached_at: Option<String>,
     /// Whether the backend is down by its checks and still answers, so that it gets the streams
     /// that no other backend can take.
     pub last_resort: bool,
@@ -47,7 +56,7 @@ pub struct BackendStatus {
     pub bytes_in_total: u64,
     /// Payload to clients, in bytes.
     pub bytes_out_total: u64,
-    /// Streams that ended after the client had sent bytes, and before it had got one.
+    /// Streams without an answer: the client had sent bytes, or the backend closed at once.
     pub unanswered_total: u64,
     /// A histogram of how long streams took to connect.
     pub connect_times: Durations,
@@ -92,6 +101,9 @@ pub struct CircuitsStatus {
     pub refused_banned_total: u64,
     /// Streams that were ended because their circuit exceeded its rate of bytes.
     pub ended_bytes_total: u64,
+    /// Streams that were ended because the operator banned or closed their circuit.
+    #[serde(default)]
+    pub ended_operator_total: u64,
     /// Streams that asked for a port that is not served.
     pub unknown_ports_total: u64,
     /// Circuits whose verdict and rate limit state were evicted from the full table of circuits.
@@ -107,7 +119,7 @@ pub struct CircuitsStatus {
 pub struct AnswersStatus {
     /// Streams whose client has got a byte.
     pub answered_total: u64,
-    /// Streams that ended after the client had sent bytes, and before it had got one.
+    /// Streams without an answer: the client had sent bytes, or the backend closed at once.
     pub unanswered_total: u64,
     /// The other streams that their backend or a limit has cut.
     #[serde(default)]
@@ -130,7 +142,7 @@ pub struct CutsStatus {
     pub backend_total: u64,
     /// The stream was idle for too long.
     pub timeout_total: u64,
-    /// The circuit exceeded its rate of bytes.
+    /// The circuit exceeded its rate of bytes, or was banned.
     pub limit_total: u64,
     /// RustBalance gave the stream up, such as for lack of memory.
     pub dropped_total: u64,

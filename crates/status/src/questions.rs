@@ -10,9 +10,12 @@ use std::time::SystemTime;
 use rustbalance_types::histogram::Percentiles;
 
 use crate::view::{
-    ShownBackendState, StateGrade, age, format_bytes, format_seconds, guard_links, tightening_text,
+    ShownBackendState, StateGrade, age, format_bytes, format_seconds, guard_links, is_stale,
+    tightening_text,
 };
-use crate::{BackendStatus, FullStatus, LinkStatus, RecentStatus, ServingLevel, ServingStatus};
+use crate::{
+    BackendState, BackendStatus, FullStatus, LinkStatus, RecentStatus, ServingLevel, ServingStatus,
+};
 
 /// The reply is a warning if at least this percentage of all clients fails. Some clients always
 /// fail, since they choose the rendezvous point and may leave.
@@ -92,6 +95,7 @@ fn reachability(
     let percent = failed.saturating_mul(100) / total.max(1);
     let many_fail = percent >= FAILED_PERCENT_MIN && (failed >= FAILED_MIN || served == 0);
     let has_silent = count_in_state(backends, ShownBackendState::Silent) > 0;
+    let unchecked = unchecked_fact(status, now);
     let (grade, headline) = match serving.level {
         ServingLevel::Down => (StateGrade::Bad, "no"),
         ServingLevel::Degraded => (StateGrade::Warn, "in part"),
@@ -102,6 +106,9 @@ fn reachability(
         _ if many_fail => (StateGrade::Warn, "clients fail"),
         _ if served == 0 && refused >= FAILED_MIN => (StateGrade::Warn, "defences refuse clients"),
         _ if recent.last_served_at.is_none() => (StateGrade::Plain, "ready, no client yet"),
+        _ if unchecked.is_some() && is_stale(recent.last_served_at.as_deref(), now) => {
+            (StateGrade::Plain, "yes, when last visited")
+        }
         _ => (StateGrade::Good, "yes"),
     };
     let mut facts = Vec::new();
@@ -119,7 +126,30 @@ fn reachability(
     if abandoned > 0 {
         facts.push(fact("answers abandoned", abandoned.to_string()));
     }
+    facts.extend(unchecked);
     QuestionReply { question: "Reachable?", grade, headline: headline.to_owned(), facts }
+}
+
+/// Names the backends that may have died unnoticed: they count as up, and no backend of their port
+/// is both up and checked.
+fn unchecked_fact(status: &FullStatus, now: SystemTime) -> Option<(String, String)> {
+    let mut reached = Vec::new();
+    for service in &status.services {
+        for port in service.backends.chunk_by(|left, right| left.virtual_port == right.virtual_port)
+        {
+            let up = port.iter().filter(|backend| backend.state == BackendState::Up);
+            if up.clone().all(|backend| backend.unchecked) {
+                reached.extend(up.map(|backend| backend.reached_at.as_deref()));
+            }
+        }
+    }
+    let ages = [reached.iter().flatten().max(), reached.iter().flatten().min()];
+    let when = match ages.map(|at| age(at?, now)) {
+        [Some(newest), Some(oldest)] if newest == oldest => format!(", last reached {newest} ago"),
+        [Some(newest), Some(oldest)] => format!(", last reached {newest} to {oldest} ago"),
+        _ => String::new(),
+    };
+    (!reached.is_empty()).then(|| fact("backends not checked", format!("{}{when}", reached.len())))
 }
 
 /// Answers how long a rendezvous takes, and how long the slowest backends take.

@@ -1,7 +1,7 @@
 //! The status as people read it. `rustbalance status`, `top` and the dashboard take their states,
 //! words and units from here, and only lay them out. The values in JSON do not pass through here.
 
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use rustbalance_types::clock::unix_seconds;
 
@@ -10,6 +10,9 @@ use crate::{
     HydraStatus, InstanceRole, InstanceState, InstanceStatus, KeysState, LinkStatus, NodeState,
     NodeStatus, NodesHydraStatus, ServiceState, ServiceStatus,
 };
+
+/// For so long, a stream that has reached a backend stands in for a health check.
+const REACHED_AGE_MAX: Duration = Duration::from_secs(60);
 
 /// How good a state is. Each display gives a grade its colour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -200,6 +203,26 @@ pub fn node_flood_label(hydra: &NodesHydraStatus) -> StateLabel {
 pub fn addresses_text(backend: &BackendStatus) -> Option<String> {
     let count = backend.addresses.filter(|count| *count > 1)?;
     Some(format!("{} of {count} addresses are up", backend.addresses_up?))
+}
+
+/// Says when a backend that counts as up without a health check was last reached.
+pub fn unchecked_text(backend: &BackendStatus, now: SystemTime) -> Option<String> {
+    let reached = backend.reached_at.as_deref().and_then(|at| age(at, now));
+    (backend.unchecked && backend.state == BackendState::Up).then(|| match reached {
+        Some(age) => format!("not checked, last reached {age} ago"),
+        None => "not checked".to_owned(),
+    })
+}
+
+/// Returns the result of a backend's last check, or else its [`unchecked_text`].
+pub fn check_text(backend: &BackendStatus, now: SystemTime) -> Option<String> {
+    backend.check.clone().or_else(|| unchecked_text(backend, now))
+}
+
+/// Whether the RFC 3339 timestamp `at` is too old to show that a backend still works.
+pub fn is_stale(at: Option<&str>, now: SystemTime) -> bool {
+    let stale_at = |at| SystemTime::UNIX_EPOCH + Duration::from_secs(at) + REACHED_AGE_MAX;
+    at.and_then(unix_seconds).is_some_and(|at| stale_at(at) <= now)
 }
 
 /// Describes a tightened admission.

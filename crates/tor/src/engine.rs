@@ -37,7 +37,7 @@ pub use rustbalance_circuit::{
     CircuitPreference, ClientArrival, CloseCause, Delivery, StreamError,
 };
 
-pub use self::circuit::{NativeCircuit, NativeStream};
+pub use self::circuit::{NativeCircuit, NativeStream, RefusalCounter};
 pub use self::error::NativeError;
 pub(crate) use self::guard_choice::NO_GUARD;
 pub(crate) use self::paths::StackPaths;

@@ -138,13 +138,24 @@ pub fn busiest_circuits(path: &Path, count: u16) -> Result<Vec<BusyCircuit>, Ask
     get(path, &format!("/api/v1/circuits?count={count}"))
 }
 
-/// Close a client's circuit.
+/// Close a client's circuit. Returns its id as the list of circuits has it.
 ///
 /// # Errors
 /// [`AskError::Refused`] when the circuit is not open.
-pub fn close_circuit(path: &Path, circuit: CircuitId) -> Result<(), AskError> {
+pub fn close_circuit(path: &Path, circuit: CircuitId) -> Result<CircuitId, AskError> {
     let body = json!({ "circuit": circuit.to_string() });
-    post(path, "/api/v1/circuits/close", &body).map(|_: Value| ())
+    post_for_circuit(path, "/api/v1/circuits/close", &body, circuit)
+}
+
+/// Sends a command about `circuit`. Returns the id in the answer, or `circuit` if it has none.
+pub(super) fn post_for_circuit(
+    path: &Path,
+    route: &str,
+    body: &Value,
+    circuit: CircuitId,
+) -> Result<CircuitId, AskError> {
+    let answer: Value = post(path, route, body)?;
+    Ok(answer["circuit"].as_str().and_then(|id| id.parse().ok()).unwrap_or(circuit))
 }
 
 /// Ask for the recent log events whose sequence number is above `after`, oldest first.

@@ -208,7 +208,7 @@ fn server_line(number: usize, backend: &BackendConfig, port: &PortConfig) -> Str
         Some(ProxyProtocol::V2) => line.push_str(" send-proxy-v2"),
         None => {}
     }
-    if let Some(check) = &port.check {
+    if let Some(check) = port.check.as_ref().filter(|_| !backend.skips_check) {
         let interval = milliseconds(check.interval);
         let _ = write!(line, " check inter {interval} rise {} fall {}", check.rise, check.fall);
         if !port.slow_start.is_zero() {

@@ -26,7 +26,7 @@ virtual = \"80-81\"
 balance = \"circuit\"
 proxy_protocol = \"v2\"
 backends = [ \"127.0.0.1:8080\", { address = \"unix:/run/a b.sock\", weight = 3, backup = true, \
-connections_max = 5 } ]
+connections_max = 5 }, { address = \"127.0.0.1:8090\", backup = true, check = false } ]
 [service.port.check]
 kind = \"http\"
 path = \"/up\"
@@ -107,6 +107,7 @@ fn a_stack_knows_its_addresses_before_it_has_run() {
         "  http-check send meth GET uri /up ver HTTP/1.1 hdr Host a.example",
         "  server backend1 127.0.0.1:8080 weight 1 send-proxy-v2 check inter",
         "  server backend2 'unix@/run/a b.sock' weight 3 maxconn 5 maxqueue",
+        "  server backend3 127.0.0.1:8090 weight 1 backup send-proxy-v2\n",
     ] {
         assert!(haproxy.contains(line), "{line}: {haproxy}");
     }

@@ -31,10 +31,10 @@ impl TopCommand {
             }
             TopCommand::Circuit(circuit, action @ CircuitAction::Ban) => {
                 let ban = VerdictRequest { circuit, verdict: Verdict::Banned, lifetime: BAN_TIME };
-                ban.send(socket).map(|()| action.effect(circuit))
+                ban.send(socket).map(|listed| action.effect(listed))
             }
             TopCommand::Circuit(circuit, action @ CircuitAction::Close) => {
-                client::close_circuit(socket, circuit).map(|()| action.effect(circuit))
+                client::close_circuit(socket, circuit).map(|listed| action.effect(listed))
             }
         }
     }

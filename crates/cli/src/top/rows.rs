@@ -5,7 +5,9 @@ use std::time::SystemTime;
 
 use rustbalance_admin::traffic::BusyCircuit;
 use rustbalance_admin::{BackendCommand, BackendRequest};
-use rustbalance_status::view::{ShownBackendState, engine_word, format_seconds, instance_label};
+use rustbalance_status::view::{
+    ShownBackendState, check_text, engine_word, format_seconds, instance_label,
+};
 use rustbalance_status::{BackendStatus, InstanceStatus, LinkStatus, ServiceStatus};
 use rustbalance_types::clock;
 
@@ -198,7 +200,7 @@ fn instance_row(
 fn backend_row(service: &ServiceStatus, backend: &BackendStatus, now: SystemTime) -> Row {
     let state = ShownBackendState::of(backend);
     let total = |bytes: u64| TableCell::number(Some(bytes as f64), format_bytes);
-    let check = backend.check.as_deref().unwrap_or("-");
+    let check = or_dash(check_text(backend, now));
     let cells = vec![
         TableCell::text(&backend.address, Tone::Plain),
         TableCell::text(&service.name, Tone::Plain),
@@ -207,7 +209,7 @@ fn backend_row(service: &ServiceStatus, backend: &BackendStatus, now: SystemTime
         TableCell::count(Some(backend.open)),
         TableCell::count(Some(backend.queued.into())).with_tone_if(Tone::Busy, backend.queued > 0),
         TableCell::count(Some(backend.failed_total)),
-        TableCell::text(check, Tone::Plain)
+        TableCell::text(&check, Tone::Plain)
             .with_tone_if(Tone::Bad, backend.check.is_some() && check != "ok"),
         TableCell::text(&or_dash(state.age(backend, now)), Tone::Plain),
         TableCell::text(&or_dash(backend.recent_connect), Tone::Plain),

@@ -86,6 +86,7 @@ pub(super) fn check(
     let single_onion = check_single_onion(&raw, turbo.as_ref(), &mut checker);
     checker.problems.extend(super::arti::onion_backend_problem(&raw.arti, served));
     checker.warnings.extend(super::arti::warnings(&raw.arti));
+    checker.warnings.extend(super::connection_limits::warnings(served));
     let has_direct_links = super::arti::check_direct_links(&raw, &mut checker);
     let mut config = FullConfig {
         file: Some(file.to_owned()),

@@ -200,6 +200,7 @@ fn check_backend(
         connections_max: connections_max
             .map(|entry| checker.number(Some(entry), 1..=BACKEND_CONNECTIONS_MAX, 1)),
         lane: check_choice(&raw.lane().at, &LANES, checker).unwrap_or_default(),
+        skips_check: !raw.check().value(),
     })
 }
 

@@ -17,7 +17,7 @@ use crate::declaration::table;
 use crate::kinds::{KeyType, Number, PortOrRange, RawTable, Switch, Text, Texts};
 use crate::limits::{
     BACKEND_CONNECT_SECONDS_DEFAULT, BACKEND_QUEUE_DEFAULT, BACKEND_QUEUE_SECONDS_DEFAULT,
-    CHECK_FALL_DEFAULT, CHECK_INTERVAL_SECONDS_DEFAULT, CHECK_RISE_DEFAULT,
+    CHECK_FALL_DEFAULT, CHECK_HOST_DEFAULT, CHECK_INTERVAL_SECONDS_DEFAULT, CHECK_RISE_DEFAULT,
     CHECK_TIMEOUT_SECONDS_DEFAULT, HALF_CLOSE_SECONDS_DEFAULT, RESOLVE_SECONDS_DEFAULT,
 };
 use crate::reader::{At, Document, TableReader, TextOrTable};
@@ -142,8 +142,12 @@ table! {
         /// `true`: used only while no other backend is up.
         backup: Switch = switch(false), Reload, |backend| backend.backup;
 
-        /// Connections at a time, 1 to 1000000. When all backends are at their limit,
-        /// new streams wait.
+        /// `false`: the port's health check leaves it out, as a maintenance page needs.
+        check: Switch = switch(true), Reload,
+            |backend| Shown::if_some(backend.skips_check.then_some(false));
+
+        /// Connections at a time from this port, 1 to 1000000. When all backends are at their
+        /// limit, new streams wait.
         ///
         /// Idle connections count, and a browser keeps six: 500 is room for about 80 visitors.
         connections_max: Number = unset("no limit", "500"), Reload,
@@ -182,7 +186,7 @@ table! {
         };
 
         /// The `Host` header.
-        host: Text = text("localhost"), Reload, |check| match &check.request {
+        host: Text = text(CHECK_HOST_DEFAULT), Reload, |check| match &check.request {
             CheckRequest::Tcp => Shown::Nothing,
             CheckRequest::Http { host, .. } => Shown::from(host.as_str()),
         };

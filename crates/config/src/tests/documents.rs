@@ -60,7 +60,7 @@ fn every_key_is_explained() {
     let more = format!(
         "[[service.remote]]\naddress = \"{onion}\"\n[[service.port]]\nvirtual = 81\nhello = true\n\
          [[service.port]]\nvirtual = 82\nallow_hostnames = [\"a.b\"]\nbackends = [{{ address = \
-         \"a.b:1\", connections_max = 1, lane = \"banned\" }}, \"127.0.0.1:1\"]\n\
+         \"a.b:1\", connections_max = 1, lane = \"banned\", check = false }}, \"127.0.0.1:1\"]\n\
          [service.port.check]\npath = \"/\"\n[[listen]]\naddress = \"127.0.0.1:90\"\nvirtual = 80\n"
     );
     let limits = "dos_rate_per_second = 1\nstreams_per_circuit_per_second = 1\n\

@@ -60,6 +60,27 @@ fn backends_have_weights_limits_and_stand_ins() {
 }
 
 #[test]
+fn the_limits_of_one_server_at_several_ports_are_added_up_in_a_warning() {
+    let warnings = |first: &str, second: &str| {
+        let service = |name: &str, backend: &str| {
+            format!(
+                "[[service]]\nname = '{name}'\n[[service.port]]\nvirtual = 80\n\
+                 backends = [{{ address = {backend} }}]\n"
+            )
+        };
+        good(&(service("shop", first) + &service("blog", second))).warnings.join("\n")
+    };
+    let limited = "'127.0.0.1:81', connections_max = 4";
+    let sum = warnings(limited, "'localhost:81', connections_max = 5");
+    let part = "127.0.0.1:81 may get 9 connections (4 from shop:80, 5 from blog:80)";
+    assert!(sum.contains(part), "{sum}");
+    let open = warnings(limited, "'127.0.0.1:81'");
+    assert!(open.contains("any number of connections (4 from shop:80, no limit for"), "{open}");
+    assert_eq!(warnings(limited, "'127.0.0.1:82', connections_max = 4"), "");
+    assert_eq!(warnings("'127.0.0.1:81'", "'127.0.0.1:81'"), "");
+}
+
+#[test]
 fn circuits_have_limits_and_verdicts_have_backends() {
     let service = |lines: &str| {
         let text = MINIMAL.replace("[[service]]\n", &format!("[[service]]\n{lines}\n"));

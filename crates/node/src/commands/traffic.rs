@@ -3,7 +3,7 @@
 
 use rustbalance_admin::traffic::{AdmissionRequest, ServiceAdmission};
 use rustbalance_admin::{
-    AdminError, AdminErrorKind, BackendRequest, CircuitId, Revocation, VerdictRequest,
+    AdminError, AdminErrorKind, BackendRequest, CircuitId, Revocation, Verdict, VerdictRequest,
 };
 
 use super::CommandRunner;
@@ -36,28 +36,42 @@ impl CommandRunner {
         Ok(services)
     }
 
-    /// Sets a verdict in every process that may have the circuit; returns whether any has set it.
-    /// After an error, a verdict that this process has set stays in force.
-    pub(super) async fn set_verdict(&self, request: VerdictRequest) -> Result<bool, AdminError> {
+    /// Sets a verdict in every process that may have the circuit. Returns the circuit's id as the
+    /// list has it, if any process has set the verdict. After an error, a verdict that this process
+    /// has set stays in force.
+    pub(super) async fn set_verdict(
+        &self,
+        request: VerdictRequest,
+    ) -> Result<Option<CircuitId>, AdminError> {
         let VerdictRequest { circuit, verdict, lifetime } = request;
         let Components { registry, listeners, .. } = &self.process.components;
-        let is_set = circuits::set_verdict(registry, listeners, circuit, verdict, lifetime) > 0;
-        // Only a listener's circuit, such as one of C tor, may have streams in both processes.
-        if is_set && circuit.instance < limits::LISTEN_INSTANCE_FIRST {
-            return Ok(true);
+        let listed = circuits::resolve_id(registry, circuit);
+        let is_set = circuits::command_verdict(registry, listeners, request);
+        let seconds = lifetime.as_secs();
+        let command = Revocation::Verdict { circuit: circuit.to_string(), verdict, seconds };
+        let is_forwarded = self.forward_for_circuit(circuit, is_set, command).await;
+        if is_set || matches!(is_forwarded, Ok(true)) {
+            match verdict {
+                Verdict::Banned => tracing::info!("a circuit is banned for {seconds} s"),
+                Verdict::Preferred => tracing::info!("a circuit is preferred for {seconds} s"),
+                Verdict::Normal => tracing::info!("a circuit is no longer banned or preferred"),
+            }
         }
-        let circuit = circuit.to_string();
-        let command = Revocation::Verdict { circuit, verdict, seconds: lifetime.as_secs() };
-        Ok(self.forward_for_circuit(command).await? || is_set)
+        Ok((is_forwarded? || is_set).then_some(listed))
     }
 
-    /// Closes a circuit in the process that has it; returns whether any process had it.
-    pub(super) async fn close_circuit(&self, circuit: CircuitId) -> Result<bool, AdminError> {
+    /// Closes a circuit in the process that has it. Returns the circuit's id as the list has it, if
+    /// any process had the circuit.
+    pub(super) async fn close_circuit(
+        &self,
+        circuit: CircuitId,
+    ) -> Result<Option<CircuitId>, AdminError> {
         let Components { registry, listeners, .. } = &self.process.components;
-        if circuits::close(registry, listeners, circuit).await {
-            return Ok(true);
-        }
-        self.forward_for_circuit(Revocation::Close { circuit: circuit.to_string() }).await
+        let listed = circuits::resolve_id(registry, circuit);
+        let is_closed = circuits::close(registry, listeners, circuit).await;
+        let command = Revocation::Close { circuit: circuit.to_string() };
+        let is_forwarded = self.forward_for_circuit(circuit, is_closed, command).await?;
+        Ok((is_forwarded || is_closed).then_some(listed))
     }
 
     /// Sends a command to the old process, if there is one. A failure is only logged, because the
@@ -70,9 +84,18 @@ impl CommandRunner {
         }
     }
 
-    /// Sends a command to the old process, if there is one; returns whether that has the circuit.
-    async fn forward_for_circuit(&self, command: Revocation) -> Result<bool, AdminError> {
-        let Some(old) = self.running_old_process() else { return Ok(false) };
+    /// Sends a command to the old process, if that may have `circuit`; returns whether it has.
+    async fn forward_for_circuit(
+        &self,
+        circuit: CircuitId,
+        is_here: bool,
+        command: Revocation,
+    ) -> Result<bool, AdminError> {
+        // Only a listener's circuit, such as one of C tor, may have streams in both processes.
+        let may_be_there = !is_here || circuit.instance >= limits::LISTEN_INSTANCE_FIRST;
+        let Some(old) = self.running_old_process().filter(|_| may_be_there) else {
+            return Ok(false);
+        };
         old.send(command).await.map_err(|error| {
             let text = format!("{error}; it may have this circuit until it ends");
             AdminError::new(AdminErrorKind::Busy, text)

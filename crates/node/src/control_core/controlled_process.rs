@@ -70,7 +70,7 @@ impl Controlled for ControlledProcess {
 
     async fn close_circuit(&self, number: u32) -> Result<bool, AdminError> {
         let process: &dyn Administered = &*self.commands;
-        process.ask(AdminCommand::CloseCircuit, circuit_number::id(number)).await
+        Ok(process.ask(AdminCommand::CloseCircuit, circuit_number::id(number)).await?.is_some())
     }
 
     fn can_reload(&self) -> bool {

@@ -11,6 +11,7 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rustbalance_admin::VerdictRequest;
 use rustbalance_admin::traffic::BusyCircuit;
 use rustbalance_onion::CircuitUsage;
 use rustbalance_proxy::config::Verdict;
@@ -24,7 +25,7 @@ use crate::services::registry::{ServiceRegistry, ServiceShared};
 use crate::traffic::listeners::Listeners;
 
 /// Returns at most `count` circuits, as `keep_busiest` chooses them. A listener's circuit is
-/// known only if a limit makes the proxy count its streams.
+/// known only while it has a stream.
 pub(crate) fn busiest(registry: &ServiceRegistry, count: usize) -> Vec<BusyCircuit> {
     let generations = registry.all();
     let with_proxies = registry.one_per_proxy(|_| true);
@@ -34,11 +35,8 @@ pub(crate) fn busiest(registry: &ServiceRegistry, count: usize) -> Vec<BusyCircu
             .extend(shared.service.table.circuit_usage().into_iter().map(|usage| (usage, shared)));
     }
     for shared in &with_proxies {
-        for (id, streams) in shared.proxy.counted_streams() {
-            if id.instance >= limits::LISTEN_INSTANCE_FIRST {
-                let usage = CircuitUsage { id, streams: streams.into(), bytes: None, age_s: None };
-                circuits.push((usage, shared));
-            }
+        for (id, streams) in shared.proxy.listener_streams() {
+            circuits.push((CircuitUsage { id, streams, bytes: None, age_s: None }, shared));
         }
     }
     keep_busiest(&mut circuits, count);
@@ -70,7 +68,7 @@ fn keep_busiest<T>(circuits: &mut Vec<(CircuitUsage, T)>, count: usize) {
 }
 
 /// Close a client's circuit; returns whether it was open. For a C tor daemon's circuit, waits for
-/// the daemon's answer.
+/// the daemon's answer. A circuit of another listener cannot be closed, and only loses its streams.
 pub(crate) fn close(
     registry: &ServiceRegistry,
     listeners: &Listeners,
@@ -79,11 +77,33 @@ pub(crate) fn close(
     let circuit = resolve_id(registry, circuit);
     let closed = registry.all().iter().any(|generation| generation.close_circuit(circuit));
     let answer = listeners.all().iter().find_map(|listener| listener.close_circuit(circuit));
+    let is_out_of_reach = circuit.instance >= limits::LISTEN_INSTANCE_FIRST && answer.is_none();
+    let closed = closed || (is_out_of_reach && end_streams(registry, circuit) > 0);
     async move {
         let Some(answer) = answer.filter(|_| !closed) else { return closed };
         let timeout = Duration::from_millis(limits::CTOR_CLOSE_MS_MAX);
         matches!(tokio::time::timeout(timeout, answer).await, Ok(Ok(true)))
     }
+}
+
+/// Carry out the operator's verdict: as [`set_verdict`], but a ban also ends the circuit's open
+/// streams. Returns whether a service has stored the verdict.
+pub(crate) fn command_verdict(
+    registry: &ServiceRegistry,
+    listeners: &Listeners,
+    VerdictRequest { circuit, verdict, lifetime }: VerdictRequest,
+) -> bool {
+    let circuit = resolve_id(registry, circuit);
+    let is_set = set_verdict(registry, listeners, circuit, verdict, lifetime) > 0;
+    if is_set && verdict == Verdict::Banned {
+        end_streams(registry, circuit);
+    }
+    is_set
+}
+
+/// Ends the streams of a circuit in every service, and returns their number.
+fn end_streams(registry: &ServiceRegistry, circuit: CircuitId) -> usize {
+    registry.one_per_proxy(|_| true).iter().map(|shared| shared.proxy.end_streams(circuit)).sum()
 }
 
 /// Set a verdict on a client's circuit for `lifetime`. Returns how many services have stored the
@@ -152,7 +172,7 @@ pub(crate) fn set_verdict(
 
 /// If [`circuit_number::id`] made `circuit` from a bare number, returns the real ID of the circuit
 /// with that number. Otherwise returns `circuit`.
-fn resolve_id(registry: &ServiceRegistry, circuit: CircuitId) -> CircuitId {
+pub(crate) fn resolve_id(registry: &ServiceRegistry, circuit: CircuitId) -> CircuitId {
     let number = circuit.serial;
     if circuit != circuit_number::id(number) {
         return circuit;

@@ -49,6 +49,9 @@ pub trait ServeStream: Clone + Send + Sync + 'static {
 
     /// Whether a stream beyond `streams_per_circuit_max` closes a circuit that opens now.
     fn closes_circuits(&self) -> bool;
+
+    /// Counts a stream beyond `streams_per_circuit_max`, which is never served. Takes no lock.
+    fn note_stream_limit(&self);
 }
 
 /// Reports, when dropped, that a circuit has closed.
@@ -124,7 +127,10 @@ impl Session {
                 next = runtime::timeout(wait.min(age_wait), self.new_streams.next()) => next,
             };
             let unanswered = match next {
-                Ok(Some(_)) if self.limit.has_to_close(&self.tunnel) => return self.tunnel.close(),
+                Ok(Some(_)) if self.limit.has_to_close(&self.tunnel) => {
+                    (self.limit.on_refusal)();
+                    return self.tunnel.close();
+                }
                 Ok(Some(unanswered)) => unanswered,
                 Ok(None) => return,
                 Err(_) if age_wait < wait => continue,
@@ -143,6 +149,7 @@ impl Session {
             let stream =
                 SessionStream { unanswered, tunnel, circuit, entry, budget: budget.clone() };
             let Ok(permit) = Arc::clone(&self.stream_permits).try_acquire_owned() else {
+                (self.limit.on_refusal)();
                 // Rejecting a stream fails only when the circuit has failed.
                 drop(stream.reject(EndReason::ResourceLimit).await);
                 continue;

@@ -1,10 +1,13 @@
 //! The figures that streams leave in the status of their backends.
 
+use std::net::Ipv6Addr;
 use std::os::unix::fs::PermissionsExt as _;
 use std::sync::Arc;
 
+use nix::sched::{CloneFlags, unshare};
 use rustbalance_status::BackendState;
 use rustbalance_types::counters::InstanceCounters;
+use rustbalance_types::stream::EndReason;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::serve::refused;
@@ -48,6 +51,38 @@ async fn a_backend_that_accepts_and_sends_nothing_serves_no_client_and_stays_up(
     let answers = proxy.answers();
     assert_eq!((answers.answered_total, answers.unanswered_total, answers.last_at), (0, 1, None));
     assert_eq!(proxy.status()[0].state, BackendState::Up);
+}
+
+#[tokio::test]
+async fn a_backend_that_closes_before_the_request_has_failed_its_client() {
+    let (listener, address) = listen().await;
+    let proxy = ServiceProxy::for_tests(vec![port_80(vec![address])]);
+    let (begun, _client, _) = begin(80);
+    let served = serve(&proxy, begun, &Arc::new(InstanceCounters::default()));
+    drop(soon(listener.accept()).await.expect("the proxy connects"));
+    soon(served).await.expect("no panic");
+    let backend = proxy.status().remove(0);
+    assert_eq!((backend.unanswered_total, proxy.answers().unanswered_total), (1, 1));
+    assert!(backend.last_error.is_some_and(|error| error.contains("closed it without an answer")));
+    assert!(backend.unchecked && backend.reached_at.is_some());
+}
+
+#[test]
+fn a_backend_on_ipv6_is_down_on_a_machine_without_it() {
+    let without_ipv6 = || {
+        // A new namespace has no address, not even on loopback.
+        if let Err(refused) = unshare(CloneFlags::CLONE_NEWNET) {
+            return rustbalance_types::testing::skipped(format!("no namespace: {refused}"));
+        }
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        let address = BackendAddress::Tcp((Ipv6Addr::LOCALHOST, 8080).into());
+        let proxy = ServiceProxy::for_tests(vec![port_80(vec![address])]);
+        let reason = runtime.expect("a runtime").block_on(refused(&proxy, 80));
+        let backend = proxy.status().remove(0);
+        assert_eq!((reason, backend.state), (EndReason::ConnectRefused, BackendState::Down));
+        assert!(backend.last_error.is_some_and(|error| error.contains("IPv6 is off")));
+    };
+    std::thread::spawn(without_ipv6).join().expect("no panic");
 }
 
 #[tokio::test]

@@ -132,6 +132,22 @@ async fn http_checks_want_a_good_status_in_time() {
 }
 
 #[tokio::test]
+async fn a_bad_request_names_the_key_host_unless_it_is_set() {
+    for (host, names_key) in [(crate::limits::CHECK_HOST_DEFAULT, true), ("app", false)] {
+        let (listener, address) = listen().await;
+        tokio::spawn(answer(listener, Arc::new(AtomicU16::new(400)), oneshot::channel().0));
+        let request = CheckRequest::Http { path: "/".to_owned(), host: host.to_owned() };
+        let proxy = checked(address, request, None);
+        let down = once(&proxy, |status| status.state == BackendState::Down).await;
+        let check = down.check.expect("it was checked");
+        assert!(
+            check.starts_with("status 400") && check.contains("`host`") == names_key,
+            "{check}"
+        );
+    }
+}
+
+#[tokio::test]
 async fn checks_end_with_their_proxy() {
     let (_bound, address) = closed_port();
     let config = PortConfig { check: Some(check(CheckRequest::Tcp)), ..port_80(vec![address]) };

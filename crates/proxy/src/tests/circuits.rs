@@ -7,6 +7,7 @@ use rustbalance_types::counters::InstanceCounters;
 use rustbalance_types::stream::{CircuitId, EndReason};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
+use super::checks::once;
 use super::serve::refused;
 use super::support::{begin, listen, port_80, serve, soon};
 use crate::config::{
@@ -114,4 +115,39 @@ async fn a_circuit_that_sends_too_much_ends_as_it_was_configured() {
         // Where this process cannot close the circuit, its stream is aborted.
         assert_eq!(fate.aborted, Some(EndReason::ResourceLimit));
     }
+}
+
+#[tokio::test]
+async fn a_verdict_spares_open_streams_and_their_end_spares_the_circuit_and_its_new_lane() {
+    let ((normal, at_normal), (banned, at_banned)) = (listen().await, listen().await);
+    let target = PortTarget::Backends(vec![
+        BackendConfig { connections_max: Some(1), ..at_normal.into() },
+        BackendConfig { lane: Verdict::Banned, ..at_banned.into() },
+    ]);
+    let proxy = ServiceProxy::for_tests(vec![PortConfig { target, ..port_80(Vec::new()) }]);
+    let counters = Arc::new(InstanceCounters::default());
+    let (begun, mut client, fate) = begin(80);
+    let open = serve(&proxy, begun, &counters);
+    let (mut backend, _) = soon(normal.accept()).await.expect("it comes here");
+    let (begun, _client, _fate) = begin(80);
+    let waiting = serve(&proxy, begun, &counters);
+    once(&proxy, |backend| backend.queued == 1).await;
+
+    assert!(proxy.set_verdict(CIRCUIT, Verdict::Banned, LONG));
+    client.write_all(b"on").await.expect("the pipe has room");
+    soon(backend.read_exact(&mut [0; 2])).await.expect("the stream goes on");
+    assert_eq!(proxy.end_streams(CircuitId { serial: 33, ..CIRCUIT }), 0);
+    assert_eq!(proxy.end_streams(CIRCUIT), 2);
+    assert_eq!(soon(open).await.expect("no panic"), StreamOutcome::OverLimit);
+    let refusal = StreamOutcome::Refused(EndReason::ResourceLimit);
+    assert_eq!(soon(waiting).await.expect("no panic"), refusal);
+    assert!(soon(backend.read(&mut [0])).await.is_err(), "the backend finds a reset");
+    assert_eq!(fate.lock().aborted, Some(EndReason::ResourceLimit));
+    assert_eq!(proxy.circuits().ended_operator_total, 2);
+
+    let (begun, mut client, _fate) = begin(80);
+    let _served = serve(&proxy, begun, &counters);
+    let (mut backend, _) = soon(banned.accept()).await.expect("it comes here");
+    client.write_all(b"on").await.expect("the pipe has room");
+    soon(backend.read_exact(&mut [0; 2])).await.expect("the new stream is served");
 }

@@ -52,9 +52,14 @@ struct CircuitEvents {
     introductions: Vec<Vec<u8>>,
     /// The streams that the client has begun and no task has taken yet, each with its port.
     new_streams: VecDeque<(StreamKey, u16)>,
+    /// Called for each stream that the engine refuses.
+    on_refusal: Option<RefusalCounter>,
     /// Why the circuit has closed; `None` while it is open.
     closed: Option<CloseCause>,
 }
+
+/// Counts a stream that was refused because its circuit has too many. It must take no lock.
+pub type RefusalCounter = Arc<dyn Fn() + Send + Sync>;
 
 /// A handle to a circuit of the engine. Dropping the handle closes the circuit.
 pub struct NativeCircuit {
@@ -88,10 +93,8 @@ impl CircuitInbox {
             EngineEvent::Extended(_) | EngineEvent::Established(_) => events.is_answered = true,
             EngineEvent::Begin { stream, port, .. } => events.new_streams.push_back((stream, port)),
             EngineEvent::Closed(_, cause) => events.closed = Some(cause),
-            EngineEvent::StreamRefused(_)
-            | EngineEvent::Abandoned
-            | EngineEvent::Readable(_)
-            | EngineEvent::Writable(_) => {}
+            EngineEvent::StreamRefused(_) => events.on_refusal.iter().for_each(|count| count()),
+            EngineEvent::Abandoned | EngineEvent::Readable(_) | EngineEvent::Writable(_) => {}
         }
     }
 
@@ -202,7 +205,8 @@ impl NativeCircuit {
     }
 
     /// Add the virtual hop with the `keys` of the client's handshake, and send RENDEZVOUS1 with the
-    /// client's `cookie` and our handshake `answer`. `streams_max` limits the client's streams.
+    /// client's `cookie` and our handshake `answer`. `streams_max` limits the client's streams,
+    /// and `on_refusal` counts those beyond it.
     ///
     /// # Errors
     /// If the circuit has closed.
@@ -211,9 +215,10 @@ impl NativeCircuit {
         (cookie, answer, keys): (&[u8; 20], &[u8; 64], &[u8; 128]),
         params: &NetParameters,
         congestion_control: bool,
-        streams_max: u32,
+        (streams_max, on_refusal): (u32, RefusalCounter),
         arrival: ClientArrival,
     ) -> Result<(), NativeError> {
+        self.inbox.events.lock().on_refusal = Some(on_refusal);
         let parameters = relays::parameters(params, congestion_control, self.is_direct);
         let client = Rendezvous { cookie, answer, keys, parameters, streams_max, arrival };
         Ok(self

@@ -356,9 +356,9 @@ impl DrivenEngine {
                     to_wake.extend(self.waiter(stream, StreamSide::Writer).take());
                     continue;
                 }
-                EngineEvent::StreamRefused(_) => {
+                EngineEvent::StreamRefused(circuit) => {
                     self.counts.begins_refused.fetch_add(1, Ordering::Relaxed);
-                    continue;
+                    self.circuits[circuit.index()].clone()
                 }
                 EngineEvent::Abandoned => {
                     self.counts.answers_abandoned.fetch_add(1, Ordering::Relaxed);

@@ -108,8 +108,8 @@ pub(super) async fn circuit(State(site): State<Arc<Site>>, fields: FormFields) -
         CircuitAction::Close => site.process.ask(AdminCommand::CloseCircuit, circuit).await,
     };
     let notice = match was_open {
-        Ok(true) => ActionNotice::Done(action.effect(circuit)),
-        Ok(false) => ActionNotice::Refused(format!("There is no open circuit {circuit}.")),
+        Ok(Some(listed)) => ActionNotice::Done(action.effect(listed)),
+        Ok(None) => ActionNotice::Refused(format!("There is no open circuit {circuit}.")),
         Err(error) => ActionNotice::Refused(format!("Circuit {circuit} may go on: {error}.")),
     };
     redirect(&site, &fields, notice)

@@ -62,7 +62,7 @@ pub(super) static FAMILIES: &[Family] = &[
     counter(
         "streams_unanswered",
         &["service"],
-        "Streams that ended after the client had sent bytes, and before it had got one.",
+        "Streams without an answer: the client had sent bytes, or the backend closed at once.",
         |status, out| out.add_per_service(status, |service| Some(service.answers.unanswered_total)),
     ),
     counter(

@@ -263,13 +263,15 @@ pub(super) static FAMILIES: &[Family] = &[
         "limited_streams",
         &["service", "reason"],
         "Streams that were refused because their circuit had too many (streams), began too many a \
-         second (rate) or is banned, or that were ended for its bytes a second (bytes).",
+         second (rate) or is banned, or that were ended for its bytes a second (bytes) or by a \
+         command (operator).",
         |status, out| {
             for service in &status.services {
                 out.add(&[&service.name, &"streams"], service.circuits.refused_streams_total);
                 out.add(&[&service.name, &"rate"], service.circuits.refused_rate_total);
                 out.add(&[&service.name, &"banned"], service.circuits.refused_banned_total);
                 out.add(&[&service.name, &"bytes"], service.circuits.ended_bytes_total);
+                out.add(&[&service.name, &"operator"], service.circuits.ended_operator_total);
             }
         },
     ),

@@ -56,11 +56,13 @@ impl Administered for SampleProcess {
             AdminCommand::Backend(request, reply) => reply.send(self.backend(&request)),
             AdminCommand::Vault(command, reply) => reply.send(vault(command)),
             AdminCommand::ListCircuits(_, reply) => reply.send(Ok(Vec::new())),
-            AdminCommand::CloseCircuit(circuit, reply) => reply.send(Ok(circuit == OPEN)),
+            AdminCommand::CloseCircuit(circuit, reply) => {
+                reply.send(Ok((circuit == OPEN).then_some(OPEN)))
+            }
             AdminCommand::SetVerdict(request, reply) => {
                 let lifetime = Duration::from_secs(600);
                 let ban = VerdictRequest { circuit: OPEN, verdict: Verdict::Banned, lifetime };
-                reply.send(Ok(request == ban));
+                reply.send(Ok((request == ban).then_some(OPEN)));
             }
             AdminCommand::Swap(_, reply) => {
                 reply.send(Err(AdminError::new(AdminErrorKind::NotFound, "no such instance")));

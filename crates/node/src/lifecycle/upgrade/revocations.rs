@@ -10,9 +10,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::services::registry::ServiceRegistry;
-use rustbalance_admin::Revocation;
 use rustbalance_admin::limits::VERDICT_SECONDS_MAX;
 use rustbalance_admin::revocations::{OldProcess, Unreached};
+use rustbalance_admin::{Revocation, VerdictRequest};
 
 use super::old_streams;
 use crate::lifecycle::context::ProcessContext;
@@ -34,7 +34,8 @@ pub(super) async fn follow(process: &ProcessContext, revocation: Revocation) -> 
         }
         Revocation::Verdict { circuit, verdict, seconds } => {
             let lifetime = Duration::from_secs(seconds.min(VERDICT_SECONDS_MAX));
-            circuits::set_verdict(registry, listeners, circuit.parse().ok()?, verdict, lifetime) > 0
+            let request = VerdictRequest { circuit: circuit.parse().ok()?, verdict, lifetime };
+            circuits::command_verdict(registry, listeners, request)
         }
         Revocation::Close { circuit } => {
             circuits::close(registry, listeners, circuit.parse().ok()?).await

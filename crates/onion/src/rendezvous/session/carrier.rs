@@ -10,7 +10,7 @@ use futures::StreamExt as _;
 use futures::io::{AsyncRead, AsyncWrite};
 use futures::stream::BoxStream;
 use rustbalance_tor::engine::{
-    CircuitPreference, Delivery, NativeCircuit, NativeStream, StreamError,
+    CircuitPreference, Delivery, NativeCircuit, NativeStream, RefusalCounter, StreamError,
 };
 use rustbalance_tor::load::CountedCircuit;
 use rustbalance_types::stream::EndReason;
@@ -57,21 +57,23 @@ impl<S: AsyncRead + AsyncWrite + Unpin> StreamBytes for S {}
 ///
 /// An arti circuit applies it inside its reactor. The native engine only refuses streams, so it
 /// lets one more through if the circuit is to close, and the session closes it.
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 pub(crate) struct StreamLimit {
     pub(crate) streams_max: u32,
     /// Whether a further stream closes the circuit. Otherwise only that stream is refused.
     pub(crate) closes_circuit: bool,
+    /// Counts each further stream, whichever part refuses it.
+    pub(crate) on_refusal: RefusalCounter,
 }
 
 impl StreamLimit {
     /// Returns the number of open streams at which the native engine refuses another.
-    pub(super) fn native_streams_max(self) -> u32 {
+    pub(super) fn native_streams_max(&self) -> u32 {
         self.streams_max.saturating_add(self.closes_circuit.into())
     }
 
     /// Whether the session has to close `circuit`, on which a stream has just begun.
-    pub(super) fn has_to_close(self, circuit: &ClientCircuit) -> bool {
+    pub(super) fn has_to_close(&self, circuit: &ClientCircuit) -> bool {
         self.closes_circuit && circuit.delivery().open_streams > self.streams_max
     }
 }
@@ -83,6 +85,7 @@ impl IncomingStreamRequestFilter for StreamLimit {
         circuit: &CircHopSyncView<'_>,
     ) -> tor_proto::Result<IncomingStreamRequestDisposition> {
         if circuit.n_open_streams() >= self.streams_max as usize {
+            (self.on_refusal)();
             if self.closes_circuit {
                 return Ok(IncomingStreamRequestDisposition::CloseCircuit);
             }

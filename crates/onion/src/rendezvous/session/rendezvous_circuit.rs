@@ -169,7 +169,7 @@ impl RendezvousCircuit {
                     (&cookie, answer, keys),
                     &params,
                     congestion_control,
-                    limit.native_streams_max(),
+                    (limit.native_streams_max(), Arc::clone(&limit.on_refusal)),
                     arrival,
                 )?;
                 let circuit = Arc::new(circuit);
@@ -178,7 +178,8 @@ impl RendezvousCircuit {
             // Boxed, to keep this large future out of the caller's future.
             RendezvousCircuit::Arti(circuit) => {
                 let keys = HopKeys(keys);
-                let joining = circuit.join_client(keys, answer, congestion_control, cookie, limit);
+                let joining =
+                    circuit.join_client(keys, answer, congestion_control, cookie, limit.clone());
                 Box::pin(joining).await?
             }
         };

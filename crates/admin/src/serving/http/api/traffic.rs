@@ -11,7 +11,7 @@ use axum::routing::{get, post};
 use axum::{Json, Router};
 use rustbalance_status::AdmissionLimits;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::extract::{JsonBody, JsonResult, SiteState, bad_request, not_found};
 use super::schemas::Refusals;
@@ -104,13 +104,22 @@ struct CircuitBody {
 struct Done {
     /// Always `true`.
     done: bool,
+    /// The circuit's id, as the list of circuits has it.
+    #[schema(example = "1/42")]
+    circuit: String,
+}
+
+impl Done {
+    fn of(circuit: CircuitId) -> Json<Done> {
+        Json(Done { done: true, circuit: circuit.to_string() })
+    }
 }
 
 fn parse_circuit(id: &str) -> Result<CircuitId, Refusal> {
     id.parse::<CircuitId>().map_err(|error| bad_request(error.to_string()))
 }
 
-/// Ban a client's circuit, prefer it, or take that back.
+/// Ban a client's circuit and end its streams, prefer it, or take that back.
 #[utoipa::path(post, path = "/api/v1/circuits/verdict", tag = "circuits",
     request_body = VerdictBody,
     responses((status = 200, description = "The verdict is set", body = Done),
@@ -131,22 +140,21 @@ async fn judge_circuit(
     let circuit = parse_circuit(&body.circuit)?;
     let lifetime = Duration::from_secs(body.seconds);
     let request = VerdictRequest { circuit, verdict: body.verdict, lifetime };
-    if site.process.ask(AdminCommand::SetVerdict, request).await? {
-        Ok(Json(Done { done: true }))
-    } else {
-        Err(not_found("no such circuit is open, or the table of circuit verdicts is full"))
-    }
+    let listed = site.process.ask(AdminCommand::SetVerdict, request).await?;
+    let unknown = || not_found("no such circuit is open, or the table of circuit verdicts is full");
+    listed.map(Done::of).ok_or_else(unknown)
 }
 
 impl VerdictRequest {
     /// Sends the request to the admin socket at `path`, with its lifetime in whole seconds.
-    pub fn send(&self, path: &Path) -> Result<(), AskError> {
+    /// Returns the circuit's id as the list of circuits has it.
+    pub fn send(&self, path: &Path) -> Result<CircuitId, AskError> {
         let body = json!({
             "circuit": self.circuit.to_string(),
             "verdict": self.verdict,
             "seconds": self.lifetime.as_secs(),
         });
-        client::post(path, "/api/v1/circuits/verdict", &body).map(|_: Value| ())
+        client::post_for_circuit(path, "/api/v1/circuits/verdict", &body, self.circuit)
     }
 }
 
@@ -164,11 +172,10 @@ async fn close_circuit(
     State(site): SiteState,
     JsonBody(body): JsonBody<CircuitBody>,
 ) -> JsonResult<Done> {
-    if site.process.ask(AdminCommand::CloseCircuit, parse_circuit(&body.circuit)?).await? {
-        Ok(Json(Done { done: true }))
-    } else {
-        Err(not_found(format!("there is no open circuit {}", body.circuit)))
-    }
+    let listed =
+        site.process.ask(AdminCommand::CloseCircuit, parse_circuit(&body.circuit)?).await?;
+    let unknown = || not_found(format!("there is no open circuit {}", body.circuit));
+    listed.map(Done::of).ok_or_else(unknown)
 }
 
 #[derive(Deserialize, utoipa::IntoParams)]

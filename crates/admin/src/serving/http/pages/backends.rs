@@ -3,7 +3,7 @@
 use std::time::SystemTime;
 
 use maud::{Markup, html};
-use rustbalance_status::view::{ShownBackendState, addresses_text};
+use rustbalance_status::view::{ShownBackendState, addresses_text, unchecked_text};
 use rustbalance_status::{BackendState, BackendStatus, ServiceStatus};
 use rustbalance_types::histogram::Percentiles;
 
@@ -68,6 +68,7 @@ fn state(backend: &BackendStatus, now: SystemTime) -> Markup {
         (label(shown.label()))
         @if let Some(age) = shown.age(backend, now) { " " span .age { "for " (age) } }
         @if is_silent { span .why { "accepts connections and does not answer" } }
+        @if let Some(text) = unchecked_text(backend, now) { span .why { (text) } }
         @if let Some(text) = addresses_text(backend) { span .why { (text) } }
         @if let Some(error) = &backend.last_error {
             span .why {
