@@ -126,16 +126,16 @@ pub use rustbalance_vault::sealed::Passphrase;
 pub mod status {
     #[doc(inline)]
     pub use rustbalance_status::{
-        AdmissionLimits, AnswersStatus, BackendState, BackendStatus, CapacityLimit, CapacityStatus,
-        ChosenBy, CircuitsStatus, ClientsStatus, ClusterDescriptor, ClusterStatus, ConsensusStatus,
-        CoreStatus, CutsStatus, DaemonStatus, DescriptorStatus, DiskStatus, Engine, FullStatus,
-        HydraMode, HydraState, HydraStatus, InstanceRole, InstanceState, InstanceStatus, KeyOnDisk,
-        KeysKind, KeysState, LinkStatus, ListenStatus, LookUpsStatus, MemoryStatus, NetworkStatus,
-        NodeRole, NodeState, NodeStatus, NodesHydraStatus, PortServingStatus, PowStatus,
-        Protection, RecentStatus, ReloadStatus, RouletteLevel, RouletteState, RouletteStatus,
-        SelectionEvent, SelectionEventKind, SelectionReason, ServiceState, ServiceStatus,
-        ServingLevel, ServingStatus, ServingStep, TurboStatus, UploadCounts, VaultStatus,
-        VerificationStatus,
+        AdmissionLimits, AnswersStatus, BackendState, BackendStatus, Bottleneck, BottleneckStatus,
+        CapacityLimit, CapacityStatus, ChosenBy, CircuitsStatus, ClientsStatus, ClusterDescriptor,
+        ClusterStatus, ConsensusStatus, CoreStatus, CutsStatus, DaemonStatus, DescriptorStatus,
+        DiskStatus, Engine, FullStatus, HydraMode, HydraState, HydraStatus, InstanceRole,
+        InstanceState, InstanceStatus, KeyOnDisk, KeysKind, KeysState, LinkStatus, ListenStatus,
+        LookUpsStatus, MemoryStatus, NetworkStatus, NodeRole, NodeState, NodeStatus,
+        NodesHydraStatus, PortServingStatus, PowStatus, Protection, RecentStatus, ReloadStatus,
+        RouletteLevel, RouletteState, RouletteStatus, SelectionEvent, SelectionEventKind,
+        SelectionReason, ServiceState, ServiceStatus, ServingLevel, ServingStatus, ServingStep,
+        TurboStatus, UploadCounts, VaultStatus, VerificationStatus,
     };
     #[doc(inline)]
     pub use rustbalance_types::histogram::{Durations, Percentiles};

@@ -178,6 +178,22 @@ tests:
               summary: 'A link of a is full: clients leave before their answers'
               runbook: docs/monitoring.md#rustbalancelinkfull
 
+  - name: clients wait for one cause after another, and a verdict that is not clear
+    interval: 1m
+    input_series:
+      - {series: 'rustbalance_bottleneck{instance="a", cause="guard"}', values: '1x5 0x6'}
+      - {series: 'rustbalance_bottleneck{instance="a", cause="relays"}', values: '0x5 1x6'}
+      - {series: 'rustbalance_bottleneck{instance="b", cause="undecided"}', values: '1x12'}
+    alert_rule_test:
+      - {alertname: RustBalanceSlow, eval_time: 9m}
+      - alertname: RustBalanceSlow
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: Clients of a wait, and its status names the cause
+              runbook: docs/monitoring.md#rustbalanceslow
+
   - name: more guards in a day than a stack has primary ones
     interval: 1m
     input_series:

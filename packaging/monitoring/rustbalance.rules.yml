@@ -154,6 +154,15 @@ groups:
           summary: "A link of {{ $labels.instance }} is full: clients leave before their answers"
           runbook: docs/monitoring.md#rustbalancelinkfull
 
+      # The cause may change while the trouble lasts, so the alert does not have it as a label.
+      - alert: RustBalanceSlow
+        expr: max without (cause) (rustbalance_bottleneck{cause!~"nothing|undecided"}) == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Clients of {{ $labels.instance }} wait, and its status names the cause"
+          runbook: docs/monitoring.md#rustbalanceslow
+
       # A stack uses two of its three primary guards.
       - alert: RustBalanceManyGuards
         expr: rustbalance_guards_last_day > 3 * clamp_min(rustbalance_stacks, 1)

@@ -107,6 +107,6 @@ fn the_status_estimates_the_relays_from_classes_that_outlive_the_process() {
     let said =
         status.arg("status").arg("--socket").arg(state_dir(&service).join("admin.sock")).output();
     let said = String::from_utf8(said.expect("the binary was built").stdout).expect("it is text");
-    let line = format!("Capacity         relays about {} Mbit/s", 4 * before);
-    assert!(said.lines().any(|said| said.starts_with(&line)), "{said}");
+    let line = format!("capacity: relays about {} Mbit/s", 4 * before);
+    assert!(support::unfolded(&said).contains(&line), "{said}");
 }

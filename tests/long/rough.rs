@@ -3,6 +3,7 @@
 
 mod age;
 mod bandwidth;
+mod bottleneck;
 mod dead_node;
 mod far_backend;
 mod frozen_disk;

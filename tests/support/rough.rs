@@ -28,7 +28,7 @@ pub struct RoughService {
     /// Each has been served once, and holds the descriptor.
     pub clients: Vec<Client>,
     /// The clients' machine.
-    _clients_machine: Machine,
+    pub clients_machine: Machine,
     /// The network.
     pub rough: Rough,
 }
@@ -51,7 +51,7 @@ impl RoughService {
         let dir = tempfile::tempdir().expect("a temporary directory can be made");
         rough.assign_roles(&dir.path().join("state")).expect("the directory is writable");
         let mut service = Service::start_closed(&machine.lab, &spec, dir);
-        let (_clients_machine, clients) = rough.clients(CLIENT_PROCESSES).expect("clients start");
+        let (clients_machine, clients) = rough.clients(CLIENT_PROCESSES).expect("clients start");
         service.wait_until_ready();
         for client in &clients {
             wait_until("a first page", 120, || fetch_page(client, &service.onion).ok())
@@ -61,7 +61,7 @@ impl RoughService {
             rough.all_guards().map(|guard| guard.links_from(&machine)).collect();
         assert_eq!(links[..2], [1, 1], "the service has not taken its guards: {links:?}");
         machine.forget_dialled();
-        RoughService { service, spec, machine, clients, _clients_machine, rough }
+        RoughService { service, spec, machine, clients, clients_machine, rough }
     }
 
     /// Begins [`RATE`] new clients a second.
@@ -91,8 +91,13 @@ impl RoughService {
 
 /// Lets a fault or a load last. Returns the instant of the end.
 pub fn last_for(seconds: u64) -> Instant {
-    std::thread::sleep(Duration::from_secs(seconds));
+    pause(Duration::from_secs(seconds));
     clock::now()
+}
+
+/// Paces a load, or makes a backend slow.
+pub fn pause(time: Duration) {
+    std::thread::sleep(time);
 }
 
 /// The outcomes of some clients.

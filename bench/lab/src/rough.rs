@@ -51,6 +51,8 @@ pub struct RoughOptions {
     pub timeout_builds_min: Option<u32>,
     /// Pairs of guards for services that must not share theirs: see [`Rough::further_guards`].
     pub further_guard_pairs: usize,
+    /// The size of the largest packet of each [`Machine`], if not 9,000 bytes.
+    pub machine_mtu: Option<u32>,
 }
 
 /// A running rough network. Dropping it ends all its processes.
@@ -61,6 +63,8 @@ pub struct Rough {
     relays: Vec<RoughRelay>,
     /// Carries all packets.
     router: Router,
+    /// See [`RoughOptions::machine_mtu`].
+    machine_mtu: Option<u32>,
 }
 
 impl Rough {

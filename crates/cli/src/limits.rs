@@ -86,6 +86,8 @@ const _: () = assert!(LOG_DIRECTIVES_BYTES_MAX < HTTP_BODY_BYTES_MAX);
 
 /// The width of the output of `rustbalance status`.
 pub(crate) const STATUS_COLUMNS_MAX: usize = 100;
+/// The lines of a screen, without one for the command and one for the next prompt.
+pub(crate) const STATUS_LINES_MAX: usize = 22;
 /// The most changes of the published nodes that `status` prints.
 pub(crate) const STATUS_SELECTION_EVENTS_MAX: usize = 5;
 

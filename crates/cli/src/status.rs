@@ -1,6 +1,8 @@
 //! `rustbalance status`: prints the status of the running service. `backend list` prints a wider
 //! table of backends.
 
+mod summaries;
+
 use std::process::ExitCode;
 use std::time::SystemTime;
 
@@ -13,6 +15,7 @@ use rustbalance_status::view::{
 use rustbalance_status::{BackendStatus, ClusterStatus, FullStatus, ServiceStatus, questions};
 use rustbalance_types::clock;
 
+use self::summaries::StatusTable;
 use crate::args::Target;
 use crate::limits;
 use crate::output::{TextTable, bytes, json, or_dash, show, show_and_judge, text_or_dash};
@@ -85,8 +88,19 @@ fn cluster_problems(status: &FullStatus) -> String {
     status.cluster.iter().flat_map(ClusterStatus::problems).map(|text| text + "\n").collect()
 }
 
-/// Formats the whole status as text.
+/// Formats the whole status as text, with as many tables as fit on a screen.
 fn format_status(status: &FullStatus) -> String {
+    let texts =
+        (0..StatusTable::ALL.len()).map(|short| format_with(status, &StatusTable::ALL[..short]));
+    let mut fitting = texts.filter(|text| text.lines().count() <= limits::STATUS_LINES_MAX);
+    fitting.next().unwrap_or_else(|| format_with(status, &StatusTable::ALL))
+}
+
+/// Formats the whole status. The `short` tables become one line each, if they show no trouble.
+fn format_with(status: &FullStatus, short: &[StatusTable]) -> String {
+    let either = |table, summary: Option<String>, rows: String| {
+        summary.filter(|_| short.contains(&table)).unwrap_or(rows + "\n")
+    };
     let mut text = cluster_problems(status);
     if status.services.is_empty() && text.is_empty() {
         text.push_str("no service; `rustbalance service add` adds one\n");
@@ -111,29 +125,31 @@ fn format_status(status: &FullStatus) -> String {
         if let Some(error) = &service.hostname_file_error {
             text.push_str(&format!("hostname_file: {error}\n\n"));
         }
-        text.push_str(&instance_table(status, service));
-        text.push('\n');
-        text.push_str(&match &service.published_by {
+        let instances = instance_table(status, service);
+        text.push_str(&either(StatusTable::Instances, summaries::instances(service), instances));
+        let backends = backend_summary(service);
+        text.push_str(&either(StatusTable::Backends, summaries::backends(service), backends));
+        let rows = match &service.published_by {
             Some(node) => remote_descriptor_table(status, service, node),
             None => descriptor_table(service),
-        });
-        text.push('\n');
-        text.push_str(&backend_summary(service));
-        text.push('\n');
+        };
+        text.push_str(&either(StatusTable::Descriptors, summaries::descriptors(service), rows));
+        if status.services.len() > 1 && !text.ends_with("\n\n") {
+            text.push('\n');
+        }
     }
+    text.push_str(&either(StatusTable::Links, summaries::links(status), link_table(status)));
     text.push_str(&selection_events(status));
-    text.push_str(&link_table(status));
     if !status.daemons.is_empty() {
-        text.push('\n');
-        text.push_str(&daemon_table(status));
+        text.push_str(&(daemon_table(status) + "\n"));
     }
     if let Some(disk) = status.disk.as_ref().filter(|disk| disk.full) {
-        text.push_str(&format!("\nthe disk of {} is full; make room\n", disk.path));
+        text.push_str(&format!("the disk of {} is full; make room\n", disk.path));
     }
     let skew = clock_skew(status.clock_skew_ms);
     let memory = &status.memory;
     text.push_str(&format!(
-        "\nmemory {} of {}{}{}\n",
+        "memory {} of {}{}{}\n",
         bytes(memory.held_bytes),
         bytes(memory.max_bytes),
         match status.sockets_bytes {
@@ -143,7 +159,7 @@ fn format_status(status: &FullStatus) -> String {
         if memory.refusing { ", new clients are refused" } else { "" }
     ));
     if let Some(consensus) = &status.consensus {
-        text.push_str(&format!("consensus {} old\n", format_seconds(consensus.age_s)));
+        text.push_str(&format!("consensus {} old, ", format_seconds(consensus.age_s)));
     }
     text.push_str(&format!("version {}, io {}, clock skew {skew}\n", status.version, status.io));
     // Scripts read the summary line, which is a little wider with its onion address.
@@ -178,10 +194,9 @@ fn fold(mut line: &str, indent: usize) -> String {
 }
 
 /// Formats the replies to three questions: is the service reachable, how fast is it, and what
-/// limits it? The capacity follows them.
+/// limits it?
 fn format_replies(status: &FullStatus) -> String {
-    let mut replies = questions::replies(status, clock::wall());
-    replies.extend(questions::capacity(status));
+    let replies = questions::replies(status, clock::wall());
     let heading = match &status.cluster {
         Some(cluster) => format!("Figures of this node, {}:\n", cluster.node),
         None if status.services.len() > 1 => "Figures of all services:\n".to_owned(),
@@ -399,6 +414,8 @@ mod tests {
         status["serving"] = json!({ "level": "down", "step": "backend", "cause": "none\nis up" });
         status["recent"] = json!({ "seconds": 300, "failed": 15 });
         status["links"][0]["purpose"] = json!("directory");
+        status["full_links"] = json!(1);
+        status["services"][0]["backends"][0]["state"] = json!("down");
         status["services"][0]["backends"][0]["last_error"] = json!("refused: Permission denied");
         let status = testing::status(status);
         let text = format_status(&status);
@@ -406,7 +423,8 @@ mod tests {
                          last served: not yet;";
         assert_eq!(text.lines().nth(3), Some(reachable), "{text}");
         assert_eq!(text.lines().nth(4).map(str::trim), Some("failed in 5 min: 15 of 15 (100%)"));
-        for part in ["\nHow fast? ", "guard links: 0", " native ", " directory ", "Permission"] {
+        for part in ["\nHow fast? ", "\nWhat limits it? ", " native ", " directory ", "Permission"]
+        {
             assert!(text.contains(part), "{part:?} is not in\n{text}");
         }
     }
@@ -439,9 +457,11 @@ mod tests {
             service["reason"] = json!("no backend is up for port 80; ".repeat(9));
             service["instances"][0]["role"] = json!("standby");
             service["backends"][0]["untried"] = json!(true);
+            let down = json!({ "virtual": 80, "address": "127.0.0.1:1", "state": "down" });
+            service["backends"].as_array_mut().expect("a list").push(down);
             service["backends"][0]["last_error"] = json!("é".repeat(300));
         });
-        for part in ["\nmain: down (", " standby ", "backends: 1 untried"] {
+        for part in ["\nmain: down (", " standby ", " untried "] {
             assert!(text.contains(part), "{part:?} is not in\n{text}");
         }
         assert!(text.lines().all(|line| line.chars().count() <= 100), "{text}");
@@ -467,6 +487,35 @@ mod tests {
         ] {
             assert!(text(true).contains(part) && !text(false).contains(part), "{}", text(true));
         }
+    }
+
+    #[test]
+    fn a_large_healthy_service_fits_a_screen_and_a_table_with_trouble_stays() {
+        let text = |last_backend: &str| {
+            text_with(|status| {
+                let times = json!({ "median_ms": 5, "p99_ms": 50 });
+                status["recent"] = json!({ "seconds": 300, "served": 9, "rendezvous": times });
+                status["consensus"] = json!({ "age_s": 60 });
+                status["capacity"] = json!({ "relays_mbit": 1024, "relays_used_percent": 60,
+                    "cores_used_percent": 30 });
+                status["bottleneck"] = json!({ "cause": "nothing",
+                    "evidence": "no client waits long",
+                    "advice": "for more room, write [turbo] bandwidth_mbit = 700" });
+                status["links"] = json!(vec![status["links"][0].clone(); 32]);
+                let service = &mut status["services"][0];
+                (service["state"], service["reason"]) = (json!("ready"), json!(null));
+                service["instances"] = json!(vec![service["instances"][0].clone(); 64]);
+                service["backends"][0]["recent_first_byte"] = times;
+                service["backends"] = json!(vec![service["backends"][0].clone(); 20]);
+                service["backends"][19]["state"] = json!(last_backend);
+            })
+        };
+        let healthy = text("up");
+        assert!(healthy.lines().count() <= 22, "{healthy}");
+        for part in ["instances: 64 serving; 256 circuits", "backends: 20 up", "on 8 of 8 HSDirs"] {
+            assert!(healthy.contains(part), "{part:?} is not in\n{healthy}");
+        }
+        assert_eq!(text("down").matches("\n80 ").count(), 20);
     }
 
     #[test]

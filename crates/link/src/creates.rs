@@ -1,6 +1,6 @@
 //! Observes the cells of a link to a relay, in both directions, and changes none. It records two
 //! facts in the link's [`FirstHop`]: the relay's identity, and how the relay answers CREATE cells.
-//! The link's pacing gets the round trips of those cells.
+//! The link's pacing and its samples get the round trips of those cells.
 //!
 //! Neither fact is available otherwise. arti does not report when a relay refuses one of arti's own
 //! circuits. If the link goes through an `outbound_proxy`, the socket's address does not identify
@@ -23,6 +23,7 @@ use tor_bytes::Reader;
 use crate::first_hop::{FirstHop, RelayIdentity};
 use crate::multiplexer::LinkCell;
 use crate::registry::{LinkRecord, is_proxy};
+use crate::samples::LinkSamples;
 use crate::trusted_time;
 
 /// The type of the certificate that a relay's identity key has signed.
@@ -168,6 +169,9 @@ impl FirstHopObserver {
     fn note_round_trip(&mut self, round_trip: Duration) {
         for shortest in [&mut self.shortest_round_trip, &mut self.recent_round_trip] {
             *shortest = Some(shortest.map_or(round_trip, |earlier| earlier.min(round_trip)));
+        }
+        if let Some((record, shortest)) = self.record.as_ref().zip(self.shortest_round_trip) {
+            *record.samples.lock() += LinkSamples::of_create(round_trip - shortest);
         }
     }
 

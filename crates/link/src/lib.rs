@@ -34,6 +34,7 @@ mod reachable;
 pub mod registry;
 mod replay;
 pub mod rtcompat;
+pub mod samples;
 pub mod shared;
 pub mod stream;
 mod tls;

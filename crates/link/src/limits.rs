@@ -53,6 +53,15 @@ pub(crate) const BUDGET_BYTES_MAX: usize = 4 << 20;
 /// The shortest and the longest time over which the rate of a full link is measured.
 pub(crate) const RATE_SAMPLE_MS: std::ops::Range<u64> = 100..1_000;
 
+/// The time between two [samples](crate::samples) of an active link.
+pub(crate) const SAMPLE_MS: u64 = 1_000;
+
+/// A link counts as active once it has carried so many bytes since its last sample.
+pub(crate) const SAMPLE_BYTES_MIN: u64 = 16 * 1024;
+
+/// A CREATE is late if its answer takes so much longer than the link's fastest.
+pub(crate) const LATE_CREATE_MS: u64 = 500;
+
 /// The shortest and the longest time between two samples from which a link's pacing is decided.
 pub(crate) const PACING_INTERVAL_MS: std::ops::Range<u64> = 1_000..4_000;
 

@@ -18,6 +18,7 @@ use rustbalance_types::sync::{Mutex, RwLock};
 use crate::first_hop::{FirstHop, GuardHistory, RelayIdentity};
 use crate::group::current_group;
 use crate::half_open::{LinkEnds, SecondLink};
+use crate::samples::LinkSamples;
 use crate::trusted_time;
 
 /// The record of one link to a relay. The core that polls the link updates the record,
@@ -39,6 +40,8 @@ pub struct LinkRecord {
     first_hop: Mutex<FirstHop>,
     /// Written by the engines that have circuits on the link.
     pressure: Arc<LinkPressure>,
+    /// The link's task adds to these, and the control core takes them.
+    pub(crate) samples: Mutex<LinkSamples>,
     /// The link's `SharedLink`, through which the circuits of every core send cells on the link. It
     /// is stored as `Any` because the module `shared` depends on this one.
     pub(crate) shared: OnceLock<Arc<dyn Any + Send + Sync>>,
@@ -120,6 +123,7 @@ impl LinkRegistry {
             bytes_out: AtomicU64::new(0),
             first_hop: Mutex::default(),
             pressure: Arc::default(),
+            samples: Mutex::default(),
             shared: OnceLock::new(),
             ends: OnceLock::new(),
             second_link: OnceLock::new(),
@@ -215,6 +219,11 @@ impl LinkRecord {
     /// Returns how far the demand on the link exceeds what it carries.
     pub fn pressure(&self) -> &Arc<LinkPressure> {
         &self.pressure
+    }
+
+    /// Returns the samples since the last call.
+    pub fn take_samples(&self) -> LinkSamples {
+        std::mem::take(&mut self.samples.lock())
     }
 
     /// Returns the earlier link that the relay may still count beside this one, if there is one.

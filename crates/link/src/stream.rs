@@ -25,6 +25,7 @@ use futures::channel::oneshot;
 use futures::io::{AsyncRead, AsyncWrite};
 use nix::sys::socket::setsockopt;
 use nix::sys::socket::sockopt::IpBindAddressNoPort;
+use rustbalance_runtime::tcp_info::{TcpInfo, tcp_info};
 use rustbalance_runtime::unsent::{set_pacing_rate, unsent_bytes};
 use rustbalance_runtime::{CoreHandle, ring};
 use tokio::io::ReadBuf;
@@ -38,7 +39,8 @@ use crate::group::current_group;
 use crate::limits;
 use crate::owner::{LinkOwner, opens_direct};
 use crate::reachable::requested_address;
-use crate::registry::LinkRecord;
+use crate::registry::{LinkRecord, is_proxy};
+use crate::samples::LinkSamples;
 
 /// The socket, on the driver of a data core or of the control core.
 enum LinkSocket {
@@ -222,6 +224,22 @@ impl LinkStream {
     /// Returns the bytes that the kernel has taken and not sent yet. Takes a system call.
     pub(crate) fn kernel_unsent_bytes(&self) -> usize {
         unsent_bytes(self.socket.options().as_fd())
+    }
+
+    /// Returns the bytes that the link has carried in both directions.
+    pub(crate) fn bytes_total(&self) -> u64 {
+        let counts = self.record.iter().flat_map(|record| [&record.bytes_in, &record.bytes_out]);
+        counts.map(|count| count.load(Ordering::Relaxed)).sum()
+    }
+
+    /// Returns the state of the TCP connection, if the relay is its peer. Takes a system call.
+    pub(crate) fn tcp_info(&self) -> Option<TcpInfo> {
+        self.record.as_ref().filter(|record| !is_proxy(record.peer))?;
+        tcp_info(self.socket.options().as_fd())
+    }
+
+    pub(crate) fn add_sample(&self, sample: LinkSamples) {
+        self.record.iter().for_each(|record| *record.samples.lock() += sample);
     }
 
     /// Limits the unsent bytes of the ring, and those of the kernel, to about `bytes` each. The

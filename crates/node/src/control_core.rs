@@ -220,6 +220,10 @@ impl ControlCore {
         runtime::spawn(recent.watch(move || crate::status::full_status(&components)));
         let components = self.process.components.clone();
         runtime::spawn(async move {
+            components.bottleneck.run(|| crate::status::observe(&components)).await;
+        });
+        let components = self.process.components.clone();
+        runtime::spawn(async move {
             let status = || crate::status::full_status(&components);
             components.events.run(status, || components.cluster.roulette().level).await;
         });

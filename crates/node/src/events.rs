@@ -148,8 +148,8 @@ mod tests {
         Event::Node { node: name.to_owned(), state: NodeState::Serving, flooded }
     }
 
-    fn send(source: &EventSource, cluster: Vec<Event>) {
-        source.send_changes(EventStates { cluster, ..EventStates::default() });
+    fn send(source: &EventSource, process: Vec<Event>) {
+        source.send_changes(EventStates { process, ..EventStates::default() });
     }
 
     fn waiting(events: &mut Events) -> Vec<Event> {

@@ -18,6 +18,7 @@
 //! another machine serves every port. If all instances that have points would give up their share,
 //! all keep it.
 
+pub(crate) mod bottleneck;
 pub(crate) mod recent;
 pub mod serving;
 

@@ -1,6 +1,8 @@
 //! The time limits and size limits of this crate. Const assertions check the relations between
 //! them.
 
+pub(crate) mod bottleneck;
+
 pub(crate) use rustbalance_admin::limits::*;
 #[cfg(feature = "cluster")]
 pub(crate) use rustbalance_cluster::limits::*;

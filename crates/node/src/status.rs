@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::cores::Cores;
+use crate::health::bottleneck::Observation;
 use crate::network::bootstrap::Bootstrap;
 use crate::network::stacks::Stacks;
 use crate::services::counts::AddressCounts;
@@ -74,6 +75,7 @@ pub(crate) fn full_status(components: &Components) -> FullStatus {
     status.answers_abandoned_total =
         stacks.running().map(|stack| native::answers_abandoned_total(&stack)).sum();
     status.capacity = capacity::estimate(components);
+    status.bottleneck = components.bottleneck.status();
     links::add_links(&mut status, &cores.group.links(), stacks, now);
 
     status.cluster = components.cluster.status();
@@ -100,6 +102,13 @@ fn services_in_order(components: &Components) -> Vec<(Arc<ServiceShared>, Addres
         place.unwrap_or(usize::MAX)
     });
     served
+}
+
+/// Returns what the search for the bottleneck reads.
+pub(crate) fn observe(components: &Components) -> Observation {
+    let status = full_status(components);
+    let advice = capacity::advice_for(components, &status.turbo_status);
+    Observation { status, links: components.cores.group.links(), advice }
 }
 
 fn consensus_status(times: ConsensusTimes) -> ConsensusStatus {
@@ -176,6 +185,7 @@ fn core_statuses(cores: &Cores) -> Vec<CoreStatus> {
         // libfaketime shifts this clock too, and a negative reading wraps around. Such a time is
         // unknown: as the largest number it would overflow every sum.
         status.cpu_ms = core.cpu_time().and_then(|time| time.as_millis().try_into().ok());
+        status.busy_ms = status.core.map(|_| in_ms(core.work_time()));
         status.waiting_ms = in_ms(core.waiting());
         status.lag = core.waits();
         status.circuits_started_total = circuits_started(core.id());

@@ -33,6 +33,7 @@ use crate::change_lock::ChangeLock;
 use crate::cluster::Cluster;
 use crate::cores::Cores;
 use crate::daemons::Daemons;
+use crate::health::bottleneck::BottleneckWatch;
 use crate::health::recent::RecentCounts;
 use crate::hydra::Hydra;
 use crate::keys::vault::Vault;
@@ -76,6 +77,7 @@ pub(crate) struct Components {
     pub(crate) reload_status: Arc<Mutex<ReloadStatus>>,
     pub(crate) hostname_files: Arc<HostnameFiles>,
     pub(crate) recent: Arc<RecentCounts>,
+    pub(crate) bottleneck: Arc<BottleneckWatch>,
     pub(crate) events: Arc<EventSource>,
     /// The events for the control port's connections.
     pub(crate) control_events: broadcast::Sender<ControlEvent>,

@@ -37,6 +37,7 @@ pub(crate) struct ServiceAnswers {
     answered_total: AtomicU64,
     unanswered_total: AtomicU64,
     interrupted_total: AtomicU64,
+    late_total: AtomicU64,
     /// The number of streams for each [`Cut`].
     cut_totals: [AtomicU64; 5],
     /// When a stream last got its first byte, in [`now_ms`]; 0 before the first.
@@ -83,6 +84,8 @@ pub(crate) struct StreamWatch {
     phase: AnswerPhase,
     /// When the wait for the first byte began: at the client's first byte, or at the connection.
     waits_since: Instant,
+    /// When the client last sent bytes before its answer. A slow upload is not the backend's delay.
+    asked_at: Instant,
     /// Bytes from the client that were not added to the backend's total yet.
     bytes_in: u64,
     /// Bytes to the client that were not added to the backend's total yet.
@@ -118,6 +121,7 @@ impl ServiceAnswers {
         let mut status = AnswersStatus::default();
         status.answered_total = self.answered_total.load(Relaxed);
         status.unanswered_total = self.unanswered_total.load(Relaxed);
+        status.late_total = self.late_total.load(Relaxed);
         status.interrupted_total = self.interrupted_total.load(Relaxed);
         status.cut.client_total = total(Cut::Client);
         status.cut.backend_total = total(Cut::Backend);
@@ -177,6 +181,7 @@ impl StreamWatch {
             backend: Arc::clone(backend),
             phase: AnswerPhase::Connected,
             waits_since: time::cached_now(),
+            asked_at: time::cached_now(),
             bytes_in: 0,
             bytes_out: 0,
             cut: Some(Cut::Dropped),
@@ -186,7 +191,7 @@ impl StreamWatch {
     /// Counts bytes from the client.
     #[inline]
     pub(crate) fn add_in(&mut self, bytes: usize) {
-        if self.phase == AnswerPhase::Connected {
+        if self.phase != AnswerPhase::Answered {
             self.note_asked();
         }
         add_bytes(&mut self.bytes_in, bytes, &self.backend.bytes_in_total);
@@ -222,6 +227,10 @@ impl StreamWatch {
     }
 
     fn note_asked(&mut self) {
+        self.asked_at = time::cached_now();
+        if self.phase == AnswerPhase::Asked {
+            return;
+        }
         self.phase = AnswerPhase::Asked;
         self.waits_since = time::cached_now();
         self.backend.asked_in_a_row.fetch_add(1, Relaxed);
@@ -230,12 +239,21 @@ impl StreamWatch {
     }
 
     fn note_answered(&mut self) {
+        self.note_wait_over();
         self.phase = AnswerPhase::Answered;
         self.backend.first_byte_times.note(self.waited());
         self.backend.asked_in_a_row.store(0, Relaxed);
         self.backend.asked_at_ms.store(0, Relaxed);
         self.backend.answered_at_ms.store(now_ms(), Relaxed);
         self.backend.service.note_answered();
+    }
+
+    /// Counts the stream as late, if its request has waited long for the backend.
+    fn note_wait_over(&self) {
+        let waited = time::cached_now().saturating_duration_since(self.asked_at);
+        if self.phase == AnswerPhase::Asked && waited > Duration::from_millis(BACKEND_LATE_MS) {
+            self.backend.service.late_total.fetch_add(1, Relaxed);
+        }
     }
 
     fn waited(&self) -> Duration {
@@ -257,6 +275,7 @@ impl Drop for StreamWatch {
             }
             return;
         }
+        self.note_wait_over();
         backend.unanswered_total.fetch_add(1, Relaxed);
         backend.service.unanswered_total.fetch_add(1, Relaxed);
         // A single client that leaves early does not show that the backend is silent.

@@ -76,6 +76,9 @@ pub(crate) const BACKEND_CLOSES_AT_ONCE_MS: u64 = 1_000;
 /// no stream since. A web server answers much sooner, and a Tor client waits much longer.
 pub(crate) const BACKEND_SILENT_MS: u64 = 5_000;
 
+/// A backend is late if its first byte comes so long after the client's latest.
+pub const BACKEND_LATE_MS: u64 = 2_000;
+
 /// A stream adds its byte counts to its backend's totals whenever it has carried this many bytes in
 /// one direction, and when it ends.
 pub(crate) const BACKEND_BYTES_UNREPORTED_MAX: u64 = 1 << 20;

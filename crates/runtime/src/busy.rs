@@ -17,6 +17,8 @@ const WINDOW: Duration = Duration::from_millis(limits::BUSY_WINDOW_MS);
 pub(crate) struct BusyFlag {
     /// When the flag expires, in milliseconds of [`time::uptime`].
     until_ms: AtomicU64,
+    /// For how long the core has had work, in all windows so far.
+    work_us: AtomicU64,
 }
 
 /// The time that a core has spent without work in the current window.
@@ -26,9 +28,28 @@ pub(crate) struct IdleTime {
     idle_since: Option<Instant>,
 }
 
+/// A window that is over.
+#[derive(Clone, Copy)]
+pub(crate) struct WorkWindow {
+    work: Duration,
+    is_busy: bool,
+}
+
 impl BusyFlag {
     pub(crate) fn set(&self) {
         self.until_ms.store((time::uptime() + 2 * WINDOW).as_millis() as u64, Ordering::Relaxed);
+    }
+
+    /// Records a window that is over.
+    pub(crate) fn note(&self, window: WorkWindow) {
+        self.work_us.fetch_add(window.work.as_micros() as u64, Ordering::Relaxed);
+        if window.is_busy {
+            self.set();
+        }
+    }
+
+    pub(crate) fn work_time(&self) -> Duration {
+        Duration::from_micros(self.work_us.load(Ordering::Relaxed))
     }
 
     pub(crate) fn is_set(&self) -> bool {
@@ -46,16 +67,17 @@ impl IdleTime {
         self.idle_since = Some(now);
     }
 
-    /// End the idle period: the core begins a batch of tasks. Returns `true` if the current window
-    /// is over and was busy.
-    pub(crate) fn end(&mut self, now: Instant) -> bool {
+    /// End the idle period: the core begins a batch of tasks. Returns the current window if it
+    /// is over.
+    pub(crate) fn end(&mut self, now: Instant) -> Option<WorkWindow> {
         self.idle += self.idle_since.take().map_or(Duration::ZERO, |since| now - since);
         let window = now - self.window_start;
         if window < WINDOW {
-            return false;
+            return None;
         }
         self.window_start = now;
-        window.saturating_sub(std::mem::take(&mut self.idle)) > window / 100 * limits::BUSY_PERCENT
+        let work = window.saturating_sub(std::mem::take(&mut self.idle));
+        Some(WorkWindow { work, is_busy: work > window / 100 * limits::BUSY_PERCENT })
     }
 }
 
@@ -74,7 +96,7 @@ mod tests {
         let mut turn = |(work_ms, sleep_ms)| {
             idle.begin(now + Duration::from_millis(work_ms));
             now += Duration::from_millis(work_ms + sleep_ms);
-            idle.end(now)
+            idle.end(now).is_some_and(|window| window.is_busy)
         };
         let turns = [(40, 10), (20, 30), (40, 60), (90, 60_000), (500, 0)];
         assert_eq!(turns.map(&mut turn), [false, true, false, false, true]);

@@ -10,6 +10,7 @@
 use std::cell::RefCell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use rustbalance_types::sync::RwLock;
 
@@ -67,6 +68,11 @@ impl CoreHandle {
     /// Returns the number of live tasks on the core.
     pub fn tasks(&self) -> usize {
         self.queue.len()
+    }
+
+    /// For how long a data core has had work so far, whether or not it had a CPU.
+    pub fn work_time(&self) -> Duration {
+        self.queue.busy.work_time()
     }
 
     /// Whether the core rests: its thread still runs, but it gets no new work.

@@ -196,8 +196,8 @@ pub(crate) fn block_on_ring<F: Future>(ring: Ring, spin: Duration, main: F) -> F
     let mut idle_time = IdleTime::new(time::cached_now());
     loop {
         let now = clock.read();
-        if idle_time.end(now) {
-            queue.busy.set();
+        if let Some(window) = idle_time.end(now) {
+            queue.busy.note(window);
         }
         timers::advance(now, &mut to_wake);
         to_wake.drain(..).for_each(Waker::wake);

@@ -42,6 +42,7 @@ pub mod ring;
 pub mod socket_memory;
 pub mod socket_origin;
 pub mod spare;
+pub mod tcp_info;
 #[cfg(any(test, feature = "fault-injection"))]
 pub mod testing;
 pub mod time;

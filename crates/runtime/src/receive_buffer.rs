@@ -5,9 +5,9 @@
 //! `tcp_moderate_rcvbuf`). A backend then fills it while the download waits for its client. So the
 //! size is locked, and the kernel may grow it only while the buffer holds the download back.
 
-#![expect(unsafe_code, reason = "neither nix nor socket2 has TCP_INFO or SO_BUF_LOCK")]
+#![expect(unsafe_code, reason = "neither nix nor socket2 has SO_BUF_LOCK")]
 
-use std::os::fd::{AsRawFd as _, BorrowedFd};
+use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd};
 use std::time::{Duration, Instant};
 
 use socket2::SockRef;
@@ -15,21 +15,13 @@ use socket2::SockRef;
 use crate::limits::{
     BACKEND_RECEIVE_BUFFER_BYTES_MIN, RECEIVE_BUFFER_REVIEW_MS, RECEIVE_BUFFER_ROUND_TRIPS,
 };
+use crate::tcp_info::tcp_info;
 use crate::time;
 
 /// The socket option of Linux 5.15 that locks a buffer at its size, or unlocks it.
 const SO_BUF_LOCK: libc::c_int = 72;
 /// The bit of that option for the receive buffer.
 const SOCK_RCVBUF_LOCK: libc::c_int = 2;
-
-/// The first fields of `struct tcp_info`.
-#[derive(Default)]
-#[repr(C)]
-struct TcpInfo {
-    _before: [u32; 17],
-    /// The smoothed round trip in microseconds; 0 without a sample.
-    rtt: u32,
-}
 
 /// Measures the rate of one download, and sizes its socket's receive buffer by it.
 #[derive(Debug)]
@@ -73,7 +65,8 @@ impl ReceiveBuffer {
             return;
         }
         let taken_bytes = std::mem::take(self).taken_bytes;
-        let Some(round_trip) = round_trip(socket) else { return };
+        let round_trip = tcp_info(socket.as_fd()).map(|info| info.round_trip);
+        let Some(round_trip) = round_trip.filter(|time| !time.is_zero()) else { return };
         self.interval = self.interval.max(round_trip);
         let buffer_bytes = socket.recv_buffer_size().unwrap_or(0);
         match change_for(buffer_bytes, taken_bytes, elapsed, round_trip) {
@@ -121,18 +114,6 @@ fn set_locks(socket: &SockRef<'_>, locks: libc::c_int) {
     unsafe { libc::setsockopt(socket.as_raw_fd(), libc::SOL_SOCKET, SO_BUF_LOCK, value, length) };
 }
 
-/// Returns the round trip that TCP has measured, if it has.
-fn round_trip(socket: &SockRef<'_>) -> Option<Duration> {
-    let mut info = TcpInfo::default();
-    let mut length = size_of::<TcpInfo>() as libc::socklen_t;
-    let value = std::ptr::from_mut(&mut info).cast();
-    let fd = socket.as_raw_fd();
-    // SAFETY: the kernel writes at most `length` bytes to `info`, for which any bytes are valid, or
-    // fails and writes nothing.
-    unsafe { libc::getsockopt(fd, libc::IPPROTO_TCP, libc::TCP_INFO, value, &raw mut length) };
-    (info.rtt > 0).then(|| Duration::from_micros(info.rtt.into()))
-}
-
 #[cfg(test)]
 mod tests {
     use std::io::{Read as _, Write as _};
@@ -141,7 +122,7 @@ mod tests {
     use socket2::{Domain, SockRef, Socket, Type};
 
     use super::BufferChange::{Grow, Keep, Shrink};
-    use super::{TcpInfo, change_for, lock, round_trip};
+    use super::{change_for, lock};
     use crate::limits::BACKEND_RECEIVE_BUFFER_BYTES_MIN;
     use crate::testing::connection;
 
@@ -188,15 +169,5 @@ mod tests {
             let found = change_for(buffer_bytes, bytes_per_second, second, round_trip);
             assert_eq!(found, change, "{bytes_per_second} B/s, {round_trip:?}");
         }
-    }
-
-    #[test]
-    fn the_handshake_measures_the_round_trip() {
-        assert_eq!(
-            std::mem::offset_of!(TcpInfo, rtt),
-            std::mem::offset_of!(libc::tcp_info, tcpi_rtt)
-        );
-        let (ours, _theirs) = connection();
-        assert!(round_trip(&SockRef::from(&ours)).is_some());
     }
 }

@@ -36,7 +36,7 @@ pub enum CapacityLimit {
     Relays,
 }
 
-/// The figures, the limit and the advice, as one line.
+/// The figures, as one line.
 impl fmt::Display for CapacityStatus {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.relays_mbit {
@@ -44,16 +44,9 @@ impl fmt::Display for CapacityStatus {
             None => formatter.write_str("relays not estimated")?,
         }
         if let Some(percent) = self.relays_used_percent {
-            write!(formatter, ", {percent}% used")?;
+            write!(formatter, " and {percent}% used")?;
         }
         let Some(percent) = self.cores_used_percent else { return Ok(()) };
-        write!(formatter, "; cores {percent}% used; ")?;
-        formatter.write_str(match self.limit {
-            Some(CapacityLimit::Cores) => "the cores are the limit",
-            Some(CapacityLimit::Relays) => "the relays are the limit",
-            None if self.relays_mbit.is_some() => "neither is a limit",
-            None => "they are no limit",
-        })?;
-        self.advice.as_ref().map_or(Ok(()), |advice| write!(formatter, ": {advice}"))
+        write!(formatter, ", cores {percent}% used")
     }
 }

@@ -19,6 +19,7 @@
 //! A new binary reads the status of the running release. So a field that this release lacks is an
 //! `Option`, or has `#[serde(default)]`.
 
+mod bottleneck;
 mod capacity;
 mod cluster;
 mod descriptor;
@@ -40,6 +41,7 @@ mod serving;
 pub mod testing;
 pub mod view;
 
+pub use self::bottleneck::{Bottleneck, BottleneckStatus};
 pub use self::capacity::{CapacityLimit, CapacityStatus};
 pub use self::cluster::{ClusterDescriptor, ClusterStatus, NodeRole, NodeState, NodeStatus};
 pub use self::descriptor::{DescriptorStatus, UploadCounts, VerificationStatus};

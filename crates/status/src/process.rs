@@ -6,8 +6,8 @@ use rustbalance_types::histogram::{Durations, Percentiles};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    CapacityStatus, ClusterStatus, ConsensusStatus, LinkStatus, ListenStatus, NetworkStatus,
-    ReloadStatus, ServiceStatus, ServingStatus,
+    BottleneckStatus, CapacityStatus, ClusterStatus, ConsensusStatus, LinkStatus, ListenStatus,
+    NetworkStatus, ReloadStatus, ServiceStatus, ServingStatus,
 };
 
 /// A snapshot of the whole process, from `Running::full_status`. Its JSON form is what `rustbalance
@@ -78,6 +78,8 @@ pub struct FullStatus {
     pub stacks: Vec<ServingStatus>,
     /// How clients have fared in the last five minutes.
     pub recent: RecentStatus,
+    /// The one thing that limits clients; `None` in the first seconds.
+    pub bottleneck: Option<BottleneckStatus>,
     /// What the relays carry, and whether they or the cores are the limit. `None` if the process
     /// has no instance.
     pub capacity: Option<CapacityStatus>,
@@ -151,6 +153,8 @@ pub struct CoreStatus {
     pub tasks: u64,
     /// CPU time of the core's thread so far.
     pub cpu_ms: Option<u64>,
+    /// For how long a data core has had work so far, whether or not it had a CPU.
+    pub busy_ms: Option<u64>,
     /// Every second the core gets an empty task, a *probe*. This is how long the latest probe has
     /// been waiting, if it has not run yet.
     pub waiting_ms: u64,

@@ -124,6 +124,9 @@ pub struct AnswersStatus {
     /// The other streams that their backend or a limit has cut.
     #[serde(default)]
     pub interrupted_total: u64,
+    /// Streams that had no answer two seconds after their client's latest byte.
+    #[serde(default)]
+    pub late_total: u64,
     /// Streams that did not end in good order, by cause.
     #[serde(default)]
     pub cut: CutsStatus,

@@ -9,12 +9,9 @@ use std::time::SystemTime;
 
 use rustbalance_types::histogram::Percentiles;
 
-use crate::view::{
-    ShownBackendState, StateGrade, age, format_bytes, format_seconds, guard_links, is_stale,
-    tightening_text,
-};
+use crate::view::{ShownBackendState, StateGrade, age, format_seconds, is_stale, tightening_text};
 use crate::{
-    BackendState, BackendStatus, FullStatus, LinkStatus, RecentStatus, ServingLevel, ServingStatus,
+    BackendState, BackendStatus, Bottleneck, FullStatus, RecentStatus, ServingLevel, ServingStatus,
 };
 
 /// The reply is a warning if at least this percentage of all clients fails. Some clients always
@@ -23,13 +20,6 @@ const FAILED_PERCENT_MIN: u64 = 10;
 
 /// The warning also needs at least this many failures, unless no client was served at all.
 const FAILED_MIN: u64 = 3;
-
-/// A core counts as a bottleneck if its tasks wait longer than this before they run.
-const LAG_MS_MAX: u64 = 100;
-
-/// The introductions count as a bottleneck if at least this many wait. A core decrypts that many
-/// within a second.
-const INTRODUCTIONS_WAITING_MIN: u64 = 100;
 
 /// The reply on speed lists at most this many backends, the slowest.
 const BACKENDS_LISTED_MAX: usize = 2;
@@ -59,19 +49,7 @@ impl QuestionReply {
 /// Returns the three replies.
 pub fn replies(status: &FullStatus, now: SystemTime) -> Vec<QuestionReply> {
     let backends = Vec::from_iter(status.services.iter().flat_map(|service| &service.backends));
-    vec![
-        reachability(status, &backends, now),
-        speed(&status.recent, &backends),
-        bottleneck(status, &backends),
-    ]
-}
-
-/// Returns the capacity in the form of a further reply, for a terminal.
-pub fn capacity(status: &FullStatus) -> Option<QuestionReply> {
-    let capacity = status.capacity.as_ref()?;
-    let grade = if capacity.limit.is_some() { StateGrade::Warn } else { StateGrade::Plain };
-    let headline = capacity.to_string();
-    Some(QuestionReply { question: "Capacity", grade, headline, facts: Vec::new() })
+    vec![reachability(status, &backends, now), speed(&status.recent, &backends), bottleneck(status)]
 }
 
 fn fact(label: &str, value: String) -> (String, String) {
@@ -178,91 +156,20 @@ fn speed(recent: &RecentStatus, backends: &[&BackendStatus]) -> QuestionReply {
     QuestionReply { question: "How fast?", grade: StateGrade::Plain, headline, facts }
 }
 
-/// Answers what slows clients down, with the figures of links, cores, introductions and backends.
-fn bottleneck(status: &FullStatus, backends: &[&BackendStatus]) -> QuestionReply {
-    let recent = &status.recent;
-    let instances = status.services.iter().flat_map(|service| &service.instances);
-    let queues = instances
-        .flat_map(|instance| [instance.introductions_waiting, instance.rendezvous_waiting]);
-    let pow_queues =
-        status.services.iter().map(|service| service.pow.as_ref().map(|pow| pow.queue));
-    let waiting: u64 = queues.chain(pow_queues).flatten().sum();
-    let is_stuck = status.cores.iter().any(|core| core.core.is_some() && core.waiting_ms > 1000);
-    let lags = recent.lag.is_some_and(|lag| lag.p99_ms.is_none_or(|ms| ms > LAG_MS_MAX));
-    let count = |state| count_in_state(backends, state);
-    let tightened = status.services.iter().find_map(|service| service.tightened);
-    let limits = [
-        (tightened.is_some(), "admission is tightened"),
-        (status.memory.refusing, "memory is short"),
-        (status.full_links > 0, "a link is full"),
-        (count(ShownBackendState::Down) > 0, "a backend is down"),
-        (count(ShownBackendState::Slow) > 0, "a backend is slow"),
-        (count(ShownBackendState::Silent) > 0, "a backend does not answer"),
-        (backends.iter().any(|backend| backend.queued > 0), "backends are full"),
-        (is_stuck || lags, "a core lags"),
-        (recent.creates_refused > 0, "a guard refuses circuits"),
-        (waiting >= INTRODUCTIONS_WAITING_MIN, "introductions wait"),
-    ];
-    let (grade, headline) = match limits.iter().find(|(applies, _)| *applies) {
-        Some((_, text)) => (StateGrade::Warn, *text),
-        None => (StateGrade::Plain, "no queue or lag"),
-    };
-    let lag = recent.lag.map_or("not known".to_owned(), |lag| lag.to_string());
-    let mut facts = vec![
-        fact("guard links", links_text(&status.links)),
-        fact("core lag", lag),
-        fact("introductions", format!("{waiting} waiting")),
-    ];
-    if !backends.is_empty() {
-        let open: u64 = backends.iter().map(|backend| backend.open).sum();
-        let up = count(ShownBackendState::Up);
-        let total = backends.len();
-        let states = match count(ShownBackendState::Untried) {
-            0 => format!("{up}/{total} up"),
-            untried if untried == total => format!("{total} untried"),
-            untried => format!("{up}/{} up, {untried} untried", total - untried),
-        };
-        facts.push(fact("backends", format!("{states}, {open} open")));
-    }
-    facts.splice(0..0, full_link_facts(status));
-    if let Some(limits) = tightened {
-        facts.insert(0, fact("admission", tightening_text(limits)));
-    }
-    QuestionReply { question: "What limits it?", grade, headline: headline.to_owned(), facts }
-}
-
-/// Returns which links are full, and what to do about it; nothing if no link is full.
-fn full_link_facts(status: &FullStatus) -> Vec<(String, String)> {
-    if status.full_links == 0 {
-        return Vec::new();
-    }
-    let full = status.links.iter().filter(|link| link.full).map(|link| link.guard.to_string());
-    let full = Vec::from_iter(full);
-    let which = match status.full_links.saturating_sub(full.len() as u64) {
-        0 => format!("to relay {}", full.join(", ")),
-        direct if full.is_empty() => format!("{direct} direct"),
-        direct => format!("to relay {}, and {direct} direct", full.join(", ")),
-    };
-    let advice = if status.single_onion {
-        "if many are full, add bandwidth or a node"
-    } else if guard_links(&status.links).all(|link| link.full) {
-        "if the uplink has room, raise [turbo] bandwidth_mbit; else add bandwidth or a node"
-    } else {
-        "if answers are abandoned, raise [turbo] bandwidth_mbit"
-    };
-    vec![fact("full", which), fact("to do", advice.to_owned())]
-}
-
-/// Formats the number of links to guards, and the rates of the busiest link.
-fn links_text(links: &[LinkStatus]) -> String {
-    let rate = |bytes: u64| format!("{}/s", format_bytes(bytes));
-    let count = guard_links(links).count();
-    let rates = guard_links(links)
-        .filter_map(|link| link.bytes_out_per_second.zip(link.bytes_in_per_second));
-    match rates.max_by_key(|(sent, received)| sent.saturating_add(*received)) {
-        Some((sent, received)) => {
-            format!("{count}, busiest {} out, {} in", rate(sent), rate(received))
+/// Gives the process's verdict on what clients wait for, and how much of its capacity is used.
+fn bottleneck(status: &FullStatus) -> QuestionReply {
+    let mut facts = Vec::new();
+    let (grade, headline) = match &status.bottleneck {
+        Some(verdict) => {
+            facts.push(fact("evidence", verdict.evidence.clone()));
+            facts.extend(verdict.advice.clone().map(|advice| fact("to do", advice)));
+            let is_fine = verdict.cause == Bottleneck::Nothing || verdict.advice.is_none();
+            (if is_fine { StateGrade::Plain } else { StateGrade::Warn }, verdict.cause.to_string())
         }
-        None => count.to_string(),
-    }
+        None => (StateGrade::Plain, "not measured yet".to_owned()),
+    };
+    let tightened = status.services.iter().find_map(|service| service.tightened);
+    facts.extend(tightened.map(|limits| fact("admission is tightened", tightening_text(limits))));
+    facts.extend(status.capacity.as_ref().map(|capacity| fact("capacity", capacity.to_string())));
+    QuestionReply { question: "What limits it?", grade, headline, facts }
 }

@@ -4,9 +4,9 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::{
-    BackendStatus, CapacityStatus, ClusterStatus, ConsensusStatus, CoreStatus, DescriptorStatus,
-    FullStatus, InstanceStatus, LinkStatus, ListenStatus, NodeStatus, PowStatus, SelectionEvent,
-    ServiceStatus,
+    BackendStatus, BottleneckStatus, CapacityStatus, ClusterStatus, ConsensusStatus, CoreStatus,
+    DescriptorStatus, FullStatus, InstanceStatus, LinkStatus, ListenStatus, NodeStatus, PowStatus,
+    SelectionEvent, ServiceStatus,
 };
 
 /// Returns the status that `document` describes, with the default for each field that it omits.
@@ -15,6 +15,7 @@ use crate::{
 /// If a value does not fit its field.
 pub fn status(mut document: Value) -> FullStatus {
     complete::<FullStatus>(&mut document);
+    complete::<BottleneckStatus>(&mut document["bottleneck"]);
     complete::<CapacityStatus>(&mut document["capacity"]);
     complete::<ConsensusStatus>(&mut document["consensus"]);
     complete::<CoreStatus>(&mut document["cores"]);

@@ -34,7 +34,9 @@ impl Rough {
         let host = self.router.add_host(self.lab.keeper(), 0)?;
         let lab = Lab { far: Some(host.namespace.clone()), ..self.lab.handle()? };
         let relays = self.relays.iter().map(|relay| (relay.host.address, relay.nickname.clone()));
-        Ok(Machine { lab, host, relays: relays.collect() })
+        let machine = Machine { lab, host, relays: relays.collect() };
+        self.machine_mtu.map_or(Ok(()), |bytes| machine.set_mtu(bytes))?;
+        Ok(machine)
     }
 }
 
@@ -64,7 +66,20 @@ impl Machine {
 
     /// Lets the machine send no more than so many bytes a second, with a queue of 50 ms.
     pub fn limit_uplink(&self, bytes_per_second: u32) {
-        lock(&self.host.uplink).bytes_per_second = Some(bytes_per_second);
+        lock(&self.host.uplink).sending.bytes_per_second = Some(bytes_per_second);
+    }
+
+    /// As [`Machine::limit_uplink`], for the bytes that the machine receives.
+    pub fn limit_downlink(&self, bytes_per_second: u32) {
+        lock(&self.host.uplink).receiving.bytes_per_second = Some(bytes_per_second);
+    }
+
+    /// Calls `make` on the machine. The sockets and threads that it makes stay there.
+    ///
+    /// # Errors
+    /// Those of `make`.
+    pub fn within<T: Send>(&self, make: impl FnOnce() -> Result<T> + Send) -> Result<T> {
+        within(&self.host.namespace, make)
     }
 
     /// Sets the size of the largest packet on later connections. It is 9,000 bytes otherwise.

@@ -31,6 +31,8 @@ const PACKET_BYTES_MAX: usize = 9000;
 const PACKETS_MAX: usize = 50_000;
 /// A packet that would wait longer for a limited uplink is dropped.
 const QUEUE_TIME_MAX: Duration = Duration::from_millis(50);
+/// Packets that are read from one device in a turn.
+const READS_MAX: usize = 32;
 /// The thread ends at most so long after its router.
 const WAIT_MS_MAX: u16 = 200;
 
@@ -71,10 +73,10 @@ pub(super) struct Host {
 pub(super) struct Uplink {
     /// An index of [`DELAY_MS`].
     pub(super) region: usize,
-    /// The rate at which the host's packets leave, if that has a limit.
-    pub(super) bytes_per_second: Option<u32>,
-    /// When all packets that wait for that rate have left.
-    drained_at: Option<Instant>,
+    /// The queue of the host's own packets.
+    pub(super) sending: RateQueue,
+    /// The queue of the packets for the host.
+    pub(super) receiving: RateQueue,
     /// The bytes that have left for each host.
     pub(super) sent_bytes: BTreeMap<Ipv4Addr, usize>,
     /// Whether all packets vanish, in both directions.
@@ -83,6 +85,15 @@ pub(super) struct Uplink {
     pub(super) delay: Duration,
     /// The hosts to which a SYN was sent, even if it vanished.
     pub(super) dialled: BTreeSet<Ipv4Addr>,
+}
+
+/// One direction of an uplink.
+#[derive(Default)]
+pub(super) struct RateQueue {
+    /// The rate at which packets leave, if that has a limit.
+    pub(super) bytes_per_second: Option<u32>,
+    /// When all packets that wait for that rate have left.
+    drained_at: Option<Instant>,
 }
 
 impl Router {
@@ -141,16 +152,18 @@ impl Table {
             uplink.dialled.insert(address);
         }
         let (from_region, from_delay) = end(&uplink)?;
-        let queue_time = uplink.enqueue(packet.len(), now)?;
+        let queue_time = uplink.sending.enqueue(packet.len(), now)?;
         *uplink.sent_bytes.entry(address).or_default() += packet.len();
         drop(uplink);
-        let (to_region, to_delay) = end(&lock(&to.uplink))?;
+        let mut downlink = lock(&to.uplink);
+        let (to_region, to_delay) = end(&downlink)?;
+        let queue_time = queue_time + downlink.receiving.enqueue(packet.len(), now)?;
         let distance = if self.has_delay { DELAY_MS[from_region][to_region] } else { 0 };
         Some((index, queue_time + from_delay + Duration::from_millis(distance) + to_delay))
     }
 }
 
-impl Uplink {
+impl RateQueue {
     /// Returns the time until a packet has left, or `None` if the queue is full.
     fn enqueue(&mut self, bytes: usize, now: Instant) -> Option<Duration> {
         let Some(rate) = self.bytes_per_second else { return Some(Duration::ZERO) };
@@ -179,13 +192,15 @@ fn carry(router: &Weak<Shared>) {
         let now = Instant::now();
         for event in &events[..ready] {
             let from = &table.hosts[event.data() as usize];
-            let Ok(length) = from.device.recv(&mut buffer) else { continue };
-            let packet = &buffer[..length];
-            if let Some((to, delay)) = table.route(from, packet, now)
-                && on_the_way.len() < PACKETS_MAX
-            {
-                sequence += 1;
-                on_the_way.insert((now + delay, sequence), (to, packet.to_vec()));
+            for _ in 0..READS_MAX {
+                let Ok(length) = from.device.recv(&mut buffer) else { break };
+                let packet = &buffer[..length];
+                if let Some((to, delay)) = table.route(from, packet, now)
+                    && on_the_way.len() < PACKETS_MAX
+                {
+                    sequence += 1;
+                    on_the_way.insert((now + delay, sequence), (to, packet.to_vec()));
+                }
             }
         }
         wait_ms = WAIT_MS_MAX;

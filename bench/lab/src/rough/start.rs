@@ -55,7 +55,7 @@ impl Rough {
             holder: std::process::id(),
         };
         let lab = Lab { dir, record, keeper, counter: AtomicU32::new(0), quiet: true, far: None };
-        Ok(Rough { lab, relays, router })
+        Ok(Rough { lab, relays, router, machine_mtu: options.machine_mtu })
     }
 }
 

@@ -77,7 +77,11 @@ impl Group {
         (users, start): (usize, usize),
     ) -> Result<Group> {
         let mut group = Group { subjects: Vec::new(), fars: Vec::new(), users, start };
-        for (name, binary) in binaries(site, other) {
+        // At a set rate the subjects wake one after another, and the first finds a cold CPU.
+        let mut binaries = binaries(site, other);
+        let first = start % binaries.len();
+        binaries.rotate_left(first);
+        for (name, binary) in binaries {
             let (far, subject) = FarEnd::start(site, name, &binary, setup)?;
             setup.check_paths(&far.join(&subject, users, setup.relays)?)?;
             group.subjects.push(subject);

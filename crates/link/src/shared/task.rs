@@ -20,6 +20,7 @@ use super::pacing::{LinkPacing, PacingSample};
 use super::parties::LinkParties;
 use super::{LostGuardLink, PortMessage, SharedLink};
 use crate::limits;
+use crate::samples::{LinkReading, LinkSamples};
 use crate::stream::DialHold;
 
 /// Carries cells between the socket and the parties, until the link closes.
@@ -49,6 +50,11 @@ pub(super) struct LinkTask {
     /// is paced.
     pacing_timer: Option<Sleep>,
     pacing: LinkPacing,
+    /// The timer for the next of the link's [samples](crate::samples). It runs while the link is
+    /// active.
+    sample_timer: Option<Sleep>,
+    /// The link's state when that timer was last set, or has last expired.
+    reading: LinkReading,
     /// How the link ended. It is reported to arti when the task is dropped.
     end: Result<(), io::ErrorKind>,
     /// For an inherited link to a guard. The task fills this cell if the link closes while the
@@ -72,6 +78,8 @@ impl LinkTask {
             rate_sample: None,
             pacing_timer: None,
             pacing: LinkPacing::default(),
+            sample_timer: None,
+            reading: LinkReading::default(),
             end: Err(io::ErrorKind::ConnectionAborted),
             lost_guard_link,
         }
@@ -96,6 +104,7 @@ impl LinkTask {
         let handover_ended = was_handing_over && !connection.is_handing_over();
         self.poll_budget(connection, cx);
         self.poll_pacing(connection, cx);
+        self.poll_samples(connection, cx);
         poll_timer(&mut self.padding_timer, cx, || connection.pad());
         poll_timer(&mut self.keepalive_timer, cx, || Some(connection.keep_alive()));
         let LinkParties { late_destroys, for_arti, .. } = &mut connection.parties;
@@ -203,6 +212,32 @@ impl LinkTask {
                 }
                 at + Duration::from_millis(limits::PACING_INTERVAL_MS.start)
             })
+        });
+    }
+
+    /// Samples the link while it carries bytes, or has bytes that wait.
+    fn poll_samples(&mut self, connection: &LinkConnection, cx: &mut Context<'_>) {
+        let mut is_running = self.sample_timer.is_some();
+        poll_timer(&mut self.sample_timer, cx, || {
+            let stream = &connection.stream;
+            let bytes = stream.bytes_total();
+            let has_carried = bytes >= self.reading.bytes + limits::SAMPLE_BYTES_MIN;
+            if !has_carried && !is_running {
+                return None;
+            }
+            let now = time::cached_now();
+            let reading = LinkReading {
+                bytes,
+                is_congested: self.link.pressure.condition(now).is_congested,
+                is_paced: self.pacing.rate().is_some(),
+                tcp: stream.tcp_info(),
+            };
+            if std::mem::replace(&mut is_running, true) {
+                stream.add_sample(LinkSamples::between(&self.reading, &reading));
+            }
+            self.reading = reading;
+            let is_active = has_carried || reading.has_waiting_bytes();
+            is_active.then(|| now + Duration::from_millis(limits::SAMPLE_MS))
         });
     }
 

@@ -3,7 +3,8 @@
 use std::fmt;
 
 use rustbalance_status::{
-    HydraState, KeysState, NodeState, RouletteLevel, SelectionEvent, ServingLevel, ServingStep,
+    Bottleneck, HydraState, KeysState, NodeState, RouletteLevel, SelectionEvent, ServingLevel,
+    ServingStep,
 };
 
 /// A new state of a service or of the cluster, from [`Events`](crate::Events).
@@ -22,6 +23,12 @@ pub enum Event {
         level: ServingLevel,
         /// The first step that fails. The status has the cause.
         step: Option<ServingStep>,
+    },
+    /// Something else limits the clients of this process, or nothing does any more.
+    #[non_exhaustive]
+    Bottleneck {
+        /// What clients wait for. The status has the evidence.
+        cause: Bottleneck,
     },
     /// A service's keys were opened or locked, or have expired.
     #[non_exhaustive]
@@ -112,6 +119,7 @@ impl fmt::Display for Event {
             Event::Serving { service, level, step: Some(step) } => {
                 write!(f, "{service}: {level} at the step `{step}`")
             }
+            Event::Bottleneck { cause } => write!(f, "what limits the clients: {cause}"),
             Event::Keys { service, state } => write!(f, "{service}: the keys are {}", word(state)),
             Event::Flood { service, state } => {
                 write!(f, "{service}: Hydra's state is {}", word(state))

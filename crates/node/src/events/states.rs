@@ -12,13 +12,16 @@ use super::event::Event;
 pub(super) struct EventStates {
     /// The states of each service, by its name.
     pub(super) services: BTreeMap<String, Vec<Event>>,
-    pub(super) cluster: Vec<Event>,
+    /// The states of the process and of its cluster.
+    pub(super) process: Vec<Event>,
 }
 
 impl EventStates {
     pub(super) fn of(status: &FullStatus, roulette: RouletteLevel) -> EventStates {
         let services = status.services.iter().map(|each| (each.name.clone(), of_service(each)));
-        EventStates { services: services.collect(), cluster: of_cluster(status, roulette) }
+        let mut process = of_cluster(status, roulette);
+        process.extend(status.bottleneck.iter().map(|now| Event::Bottleneck { cause: now.cause }));
+        EventStates { services: services.collect(), process }
     }
 
     /// Returns the events of the states that `before` lacks.
@@ -30,12 +33,12 @@ impl EventStates {
         }
         let gone = before.nodes().filter(|name| self.nodes().all(|member| member != *name));
         events.extend(gone.map(|name| Event::NodeGone { node: name.clone() }));
-        events.extend(self.cluster.iter().filter(|state| !before.cluster.contains(state)).cloned());
+        events.extend(self.process.iter().filter(|state| !before.process.contains(state)).cloned());
         events
     }
 
     fn nodes(&self) -> impl Iterator<Item = &String> {
-        self.cluster.iter().filter_map(|state| match state {
+        self.process.iter().filter_map(|state| match state {
             Event::Node { node, .. } => Some(node),
             _ => None,
         })

@@ -302,6 +302,7 @@ fn make_components(
         hostname_files: Arc::default(),
         events: Arc::default(),
         recent,
+        bottleneck: Arc::default(),
         control_events: broadcast::Sender::new(CONTROL_EVENTS_MAX),
         command: lifecycle.commands(),
     })

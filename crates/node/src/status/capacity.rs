@@ -5,6 +5,7 @@ use rustbalance_status::{CapacityLimit, CapacityStatus, FullStatus, TurboStatus}
 use rustbalance_tor::stack::native;
 use rustbalance_types::capacity::{BEYOND_GUARDS, CapacityPlan};
 
+use crate::health::bottleneck::CapacityAdvice;
 use crate::wiring::Components;
 
 /// Neither cores nor relays count as the limit while less than this percentage of both is used. The
@@ -25,19 +26,28 @@ pub(super) fn estimate(components: &Components) -> Option<CapacityStatus> {
 /// Adds the limit and the advice to a status that has the recent figures.
 pub(super) fn add_limit(status: &mut FullStatus, components: &Components) {
     let Some(capacity) = &mut status.capacity else { return };
+    capacity.limit = limit(capacity);
     let turbo = &status.turbo_status;
+    capacity.advice = capacity.limit.map(|limit| advice(limit, plan(components, turbo), turbo));
+}
+
+/// Returns how either limit could be raised.
+pub(super) fn advice_for(components: &Components, turbo: &TurboStatus) -> CapacityAdvice {
+    let advice = |limit| advice(limit, plan(components, turbo), turbo);
+    CapacityAdvice { cores: advice(CapacityLimit::Cores), relays: advice(CapacityLimit::Relays) }
+}
+
+fn plan(components: &Components, turbo: &TurboStatus) -> CapacityPlan {
     let stacks = &components.stacks;
     let configured = &components.config.borrow().turbo;
-    let plan = CapacityPlan {
+    CapacityPlan {
         instances: turbo.instances,
         stacks: stacks.count(),
         sources: stacks.plan().sources(),
         is_weighted: stacks.is_weighted,
         has_explicit_stacks: !configured.has_derived_stacks
             && (stacks.is_weighted || stacks.count() > 1),
-    };
-    capacity.limit = limit(capacity);
-    capacity.advice = capacity.limit.map(|limit| advice(limit, plan, turbo));
+    }
 }
 
 fn limit(capacity: &CapacityStatus) -> Option<CapacityLimit> {

@@ -231,7 +231,7 @@ fn content(view: &PageView<'_>, csrf: &str, now: SystemTime) -> Markup {
         } @else {
             (questions) (alarms) (overview)
         }
-        (turbo::section(view.status, view.status.capacity.as_ref(), csrf))
+        (turbo::section(view.status, csrf))
         (charts::section(view.history.process_series()))
         (service::sections(view, csrf, now))
         div .columns {

@@ -2,7 +2,7 @@
 //! how busy the links to guards are.
 
 use rustbalance_status::view::guard_links;
-use rustbalance_status::{ServingLevel, ServingStep};
+use rustbalance_status::{Bottleneck, ServingLevel, ServingStep};
 use rustbalance_types::clock::unix_seconds;
 
 use super::backends::{BACKEND_LABELS, add_per_backend};
@@ -30,6 +30,17 @@ pub(super) static FAMILIES: &[Family] = &[
                 for step in ServingStep::ALL {
                     out.add(&[&service.name, step], Some(*step) == service.serving.step);
                 }
+            }
+        },
+    ),
+    gauge(
+        "bottleneck",
+        &["cause"],
+        "What limits the clients: 1 for the current verdict, and 0 for all others.",
+        |status, out| {
+            let Some(verdict) = &status.bottleneck else { return };
+            for cause in Bottleneck::ALL {
+                out.add(&[&cause.as_str()], *cause == verdict.cause);
             }
         },
     ),

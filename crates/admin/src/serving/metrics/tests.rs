@@ -107,6 +107,7 @@ fn add_answers(document: &mut Value) {
     document["recent"] = json!({ "served": 1, "failed": 1 });
     (document["full_links"], document["answers_abandoned_total"]) = (json!(1), json!(1));
     document["sockets_bytes"] = json!(1);
+    document["bottleneck"] = json!({ "cause": "guard" });
     document["capacity"] =
         json!({ "relays_mbit": 1, "relays_used_percent": 1, "cores_used_percent": 1 });
     let link = &mut document["links"][0];

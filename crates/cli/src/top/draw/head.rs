@@ -75,13 +75,11 @@ fn truncated_line(text: &str, columns: usize, style: Style, palette: Palette) ->
     Line::styled(truncate(text, columns, palette.ellipsis()), style)
 }
 
-/// Returns the replies to the three questions, and the capacity. A small screen gets only the first
-/// reply.
+/// Returns the replies to the three questions. A small screen gets only the first reply.
 fn reply_lines(sample: &StatusSample, palette: Palette, area: Rect) -> Vec<Line<'static>> {
     let columns = usize::from(area.width).saturating_sub(QUESTION_COLUMNS);
-    let replies_max = if area.height >= LARGE_SCREEN_LINES { 4 } else { 1 };
-    let mut replies = questions::replies(&sample.status, clock::wall());
-    replies.extend(questions::capacity(&sample.status));
+    let replies_max = if area.height >= LARGE_SCREEN_LINES { 3 } else { 1 };
+    let replies = questions::replies(&sample.status, clock::wall());
     let mut lines = Vec::new();
     for reply in replies.iter().take(replies_max) {
         let style = palette.tone(reply.grade.into());
@@ -262,8 +260,8 @@ fn problems(status: &FullStatus) -> Vec<String> {
     let members = status.cluster.iter().flat_map(|cluster| &cluster.members);
     let silent = members.filter(|member| member.state == NodeState::Suspect);
     problems.extend(silent.map(|member| format!("node {} does not answer", member.node)));
-    // Reserve 14 lines: two for a failed poll, eight for the replies and the capacity, one each for
-    // the traffic, the process and the cluster, and a blank line.
-    problems.truncate(OTHER_LINES_MAX - 14);
+    // Reserve 12 lines: two for a failed poll, six for the replies, one each for the traffic, the
+    // process and the cluster, and a blank line.
+    problems.truncate(OTHER_LINES_MAX - 12);
     problems
 }

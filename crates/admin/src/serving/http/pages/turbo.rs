@@ -1,13 +1,11 @@
 //! Renders the dashboard's Turbo section. The section has a form that switches Turbo on or off and
-//! sets the number of instances, a status line for each service, and the process's capacity.
+//! sets the number of instances, and a status line for each service.
 
 use std::collections::BTreeMap;
 
 use maud::{Markup, html};
 use rustbalance_status::view::{instance_label, severity};
-use rustbalance_status::{
-    CapacityStatus, ChosenBy, Engine, FullStatus, InstanceState, ServiceStatus, TurboStatus,
-};
+use rustbalance_status::{ChosenBy, Engine, FullStatus, InstanceState, ServiceStatus, TurboStatus};
 
 use super::parts::csrf_field;
 use super::words::{grade_class, plural};
@@ -24,11 +22,7 @@ const SLIDER_END_MIN: u16 = 4;
 const SCALE_LABELS_MAX: u16 = 12;
 
 /// Renders the section at the top of the dashboard.
-pub(super) fn section(
-    status: &FullStatus,
-    capacity: Option<&CapacityStatus>,
-    csrf: &str,
-) -> Markup {
+pub(super) fn section(status: &FullStatus, csrf: &str) -> Markup {
     let turbo = &status.turbo_status;
     html! {
         section #turbo .turbo aria-labelledby="turbo-title" {
@@ -47,9 +41,6 @@ pub(super) fn section(
                     },
                     _ => (grouped_lines(&status.services)),
                 }
-            }
-            @if let Some(capacity) = capacity {
-                p #capacity .line { b { "Capacity:" } " " (capacity) }
             }
         }
     }

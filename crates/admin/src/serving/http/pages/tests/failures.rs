@@ -120,7 +120,7 @@ fn a_backend_that_refuses_shows_its_error_and_the_refused_clients() {
     backend["last_error"] = json!("refused: Permission denied (os error 13)");
     backend["last_error_at"] = json!(ago(2));
     let page = page("backend-refuses", status);
-    assert_has(&page, &["15 of 15 (100%)", "Permission denied", "for 10 min", "a backend is down"]);
+    assert_has(&page, &["15 of 15 (100%)", "Permission denied", "for 10 min"]);
     assert!(!page.contains(GREEN), "{page}");
 }
 
@@ -136,7 +136,7 @@ fn a_silent_backend_and_an_untried_one_are_not_green() {
     status["services"][0]["backends"][0] = json!({ "virtual": 80, "address": "127.0.0.1:8080",
         "state": "up", "open": 0, "failed_total": 0, "untried": true });
     let untried = page("backend-untried", status);
-    assert_has(&untried, &["state plain\">untried<", "ready, no client yet", "1 untried"]);
+    assert_has(&untried, &["state plain\">untried<", "ready, no client yet"]);
     for page in [silent, untried] {
         assert!(!page.contains("state good\">up<") && !page.contains("state good\">yes<"));
     }
@@ -145,13 +145,13 @@ fn a_silent_backend_and_an_untried_one_are_not_green() {
 #[test]
 fn a_node_under_load_names_its_limit_and_says_whose_figures_these_are() {
     let mut status = healthy();
-    status["recent"]["lag"] = times(50, 500);
+    status["bottleneck"] =
+        json!({ "cause": "core", "evidence": "core 1 has work 99% of the time" });
     status["recent"]["failed"] = json!(594);
-    status["services"][0]["instances"][0]["introductions_waiting"] = json!(800);
     status["cluster"] = json!({ "node": "node-a", "role": "leader", "quorum": true,
         "publisher": "node-a", "islands_total": 0, "takeovers_total": 0, "members": [] });
     let page = page("node-under-load", status);
-    assert_has(&page, &["clients fail", "a core lags", "800 waiting", "of this node, node-a"]);
+    assert_has(&page, &["clients fail", "warn\">a core<", "work 99%", "of this node, node-a"]);
 }
 
 #[test]
@@ -160,7 +160,8 @@ fn a_full_link_is_named_with_its_abandoned_answers_and_what_to_do() {
     (status["full_links"], status["recent"]["abandoned"]) = (json!(1), json!(120));
     let link = &mut status["links"][0];
     (link["full"], link["answers_abandoned_total"]) = (json!(true), json!(345));
+    status["bottleneck"] = json!({ "cause": "uplink", "advice": "add bandwidth or a node" });
     let page = page("link-full", status);
-    assert_has(&page, &["clients leave before their answers", "a link is full", "to relay 1<"]);
+    assert_has(&page, &["clients leave before their answers", "warn\">the uplink<"]);
     assert_has(&page, &[">120<", ">345<", "state warn\">full<", "add bandwidth or a node<"]);
 }
