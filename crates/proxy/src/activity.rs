@@ -26,7 +26,7 @@ use rustbalance_types::sync::Mutex;
 
 use crate::ending::{Cut, Side};
 use crate::limits::{
-    BACKEND_BYTES_UNREPORTED_MAX, BACKEND_CLOSES_AT_ONCE_MS, BACKEND_SILENT_MS,
+    BACKEND_BYTES_UNREPORTED_MAX, BACKEND_CLOSES_AT_ONCE_MS, BACKEND_LATE_MS, BACKEND_SILENT_MS,
     CHECK_OVERDUE_MS_MAX,
 };
 
