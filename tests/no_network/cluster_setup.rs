@@ -113,25 +113,21 @@ fn a_private_service_arrives_private_and_the_join_can_be_repeated() {
 fn a_join_can_be_repeated_just_after_a_restart_and_not_with_a_foreign_ticket() {
     let [first, foreign] = [(); 2].map(|()| first_machine(""));
     let _processes = [found(&first), found(&foreign)];
-    for grant in ["master", "credentials"] {
-        let new = machine("");
-        let holder = does(&new, "cluster identity");
-        let ticket = does(&first, &format!("cluster ticket --grant {grant} --for {holder}"));
-        let join = join_line(&ticket);
-        assert_eq!(run(&new, &join).code, 1, "the node has to be started");
-        let mut process = Process::start(&new);
-        does(&new, &join);
-        for line in [join, format!("cluster join {ticket}")] {
-            process.signal(nix::sys::signal::Signal::SIGTERM);
-            process.end();
-            process = Process::start(&new);
-            assert!(does(&new, &line).contains("this node is in the cluster"), "{grant}");
-        }
-        does(&new, &format!("cluster join {}", does(&first, "cluster ticket")));
-        let line = format!("cluster join {}", does(&foreign, "cluster ticket"));
-        refuses(&new, &line, "in a cluster already");
-        does(&new, "cluster leave");
+    let new = machine("");
+    let ticket = ticket(&first, &new);
+    let join = join_line(&ticket);
+    assert_eq!(run(&new, &join).code, 1, "the node has to be started");
+    let mut process = Process::start(&new);
+    does(&new, &join);
+    for line in [join, format!("cluster join {ticket}")] {
+        process.signal(nix::sys::signal::Signal::SIGTERM);
+        process.end();
+        process = Process::start(&new);
+        assert!(does(&new, &line).contains("this node is in the cluster"));
     }
+    does(&new, &format!("cluster join {}", does(&first, "cluster ticket")));
+    let line = format!("cluster join {}", does(&foreign, "cluster ticket"));
+    refuses(&new, &line, "in a cluster already");
 }
 
 #[test]

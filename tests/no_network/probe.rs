@@ -87,8 +87,10 @@ fn a_standalone_probe_connects_from_the_source_address() {
     let place = Place::new();
     let relay = TcpListener::bind("127.0.0.1:0").expect("loopback has ports");
     let address = relay.local_addr().expect("it is bound").to_string();
-    let network = NO_NETWORK.replace("127.0.0.1:1", &address);
-    let text = format!("state_dir = 'state'\nturbo.source_addresses = ['127.0.0.7']\n{network}");
+    configure(&place, "sourced.toml");
+    let text = std::fs::read_to_string(place.path("sourced.toml")).expect("it was written");
+    let text = text.replace("[turbo]\n", "[turbo]\nsource_addresses = ['127.0.0.7']\n");
+    let text = text.replace("127.0.0.1:1", &address);
     std::fs::write(place.path("sourced.toml"), text).expect("the directory is writable");
     relay.set_nonblocking(true).expect("it is a socket");
     // On a busy machine, a probe's second may be over before it has connected.
