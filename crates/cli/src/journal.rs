@@ -20,14 +20,15 @@ use crate::log_writer::LogWriter;
 const SOCKET: &str = "/run/systemd/journal/socket";
 const IDENTIFIER: &str = "rustbalance";
 
-/// A socket connected to journald. Each write is one datagram.
+/// A socket that sends to journald. Each write is one datagram. The socket is not connected, so it
+/// finds a journald that was away, or has a new socket.
 pub(crate) struct Journal {
     socket: UnixDatagram,
     path: PathBuf,
 }
 
 impl Journal {
-    /// Connect to journald.
+    /// Opens a socket for journald.
     ///
     /// # Errors
     /// When journald's socket cannot be reached.
@@ -35,24 +36,16 @@ impl Journal {
         Journal::connect(Path::new(SOCKET))
     }
 
-    /// Connect to the socket at `path`.
+    /// Opens a socket for the one at `path`, which has to be there now.
     fn connect(path: &Path) -> io::Result<Journal> {
-        let socket = UnixDatagram::unbound()?;
-        socket.connect(path)?;
-        Ok(Journal { socket, path: path.to_owned() })
+        UnixDatagram::unbound()?.connect(path)?;
+        Ok(Journal { socket: UnixDatagram::unbound()?, path: path.to_owned() })
     }
 }
 
 impl Write for Journal {
     fn write(&mut self, datagram: &[u8]) -> io::Result<usize> {
-        match self.socket.send(datagram) {
-            // journald may have been restarted.
-            Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
-                self.socket.connect(&self.path)?;
-                self.socket.send(datagram)
-            }
-            sent => sent,
-        }
+        self.socket.send_to(datagram, &self.path)
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -157,7 +150,7 @@ mod tests {
     use std::os::unix::net::UnixDatagram;
     use std::time::Duration;
 
-    use rustbalance_types::clock;
+    use rustbalance_types::{clock, lost_lines};
     use tracing_subscriber::layer::SubscriberExt as _;
 
     use super::{Journal, JournalLayer, lost_lines_datagram};
@@ -217,6 +210,31 @@ mod tests {
             }
         }
         assert!(whole + said == count && said > 0, "{whole} + {said} of {count}");
+    }
+
+    #[test]
+    fn the_log_returns_to_a_journal_that_was_away_and_counts_what_it_has_lost() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let path = directory.path().join("socket");
+        let journald = UnixDatagram::bind(&path).expect("the path is free");
+        let log = writer(&path);
+        let _log = tracing::subscriber::set_default(
+            tracing_subscriber::registry().with(JournalLayer(log)),
+        );
+        let lost_before = lost_lines::total();
+        drop(journald);
+        std::fs::remove_file(&path).expect("it is ours");
+        (0..2).for_each(|_| tracing::info!("lost"));
+        log.flush_within(Duration::from_secs(30));
+        assert!(lost_lines::total() >= lost_before + 2);
+        let journald = UnixDatagram::bind(&path).expect("the path is free");
+        journald.set_read_timeout(Some(Duration::from_secs(30))).expect("not zero");
+        tracing::info!("back");
+        let mut datagram = vec![0; 65_536];
+        for begin in ["back", "rustbalance: 2 lines"] {
+            let length = journald.recv(&mut datagram).expect("it comes");
+            assert!(fields(&datagram[..length])["MESSAGE"].starts_with(begin), "{begin}");
+        }
     }
 
     #[test]

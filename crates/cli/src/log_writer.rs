@@ -1,7 +1,7 @@
 //! Writes log lines to standard error or the journal, on a thread of its own. A write can block (a
 //! full pipe, a terminal after Ctrl-S, a journald that hangs), and the threads that log must not
-//! wait for it. While the log thread's queue is full, lines are dropped. The log later reports how
-//! many were lost.
+//! wait for it. While the log thread's queue is full, or its writes fail, lines are dropped. The
+//! log later reports how many were lost.
 //!
 //! `tracing-appender` does not replace this: it counts dropped lines but writes no line about them,
 //! and it flushes only when its guard is dropped, which `process::exit` does not do.
@@ -85,8 +85,7 @@ impl LogWriter {
 impl Write for &LogWriter {
     fn write(&mut self, lines: &[u8]) -> io::Result<usize> {
         if self.to_thread.try_send(WriterMessage::Lines(lines.to_vec())).is_err() {
-            self.lost.fetch_add(1, Ordering::Relaxed);
-            lost_lines::note();
+            note_lost(&self.lost);
         }
         Ok(lines.len())
     }
@@ -111,7 +110,12 @@ pub(crate) fn flush() {
     }
 }
 
-/// The body of the log thread. Ignores write errors, which mean that the output is closed.
+fn note_lost(unreported: &AtomicU64) {
+    unreported.fetch_add(1, Ordering::Relaxed);
+    lost_lines::note();
+}
+
+/// The body of the log thread.
 fn write_queued(
     messages: &Receiver<WriterMessage>,
     lost: &AtomicU64,
@@ -121,13 +125,18 @@ fn write_queued(
     for message in messages {
         match message {
             WriterMessage::Lines(lines) => {
-                let _ = out.write_all(&lines);
-                let count = lost.swap(0, Ordering::Relaxed);
+                if out.write_all(&lines).is_err() {
+                    note_lost(lost);
+                    continue;
+                }
+                let count = lost.load(Ordering::Relaxed);
                 if count > 0 {
                     let text = format!(
                         "rustbalance: {count} lines of the log are lost: nothing read them"
                     );
-                    let _ = out.write_all(&format_lost(&text));
+                    if out.write_all(&format_lost(&text)).is_ok() {
+                        lost.fetch_sub(count, Ordering::Relaxed);
+                    }
                 }
             }
             WriterMessage::Flush(done) => {
