@@ -5,6 +5,7 @@
 //! range and meaning are checked later. An [`At`] is a value with its line and its key's path.
 
 use std::fmt;
+use std::str::FromStr;
 
 use toml::de::DeValue;
 
@@ -84,6 +85,7 @@ impl KeyType for Switch {
 
     fn read<'i>(table: &TableReader<'_, 'i>, name: &str, doc: &mut Document<'i>) -> Self::Raw {
         let value = table.value(name, doc)?;
+        refuse_quoted::<bool>(&value, doc)?;
         doc.check_type(&value, value.value.as_bool(), "true or false")
     }
 }
@@ -120,6 +122,7 @@ impl KeyType for NumberOrAuto {
     type Raw = Option<At<Scalar>>;
 
     fn read<'i>(table: &TableReader<'_, 'i>, name: &str, doc: &mut Document<'i>) -> Self::Raw {
+        refuse_quoted::<i64>(&table.value(name, doc)?, doc)?;
         scalar(table, name, "a whole number or \"auto\"", doc)
     }
 }
@@ -128,6 +131,7 @@ impl KeyType for NumberOrPerInstance {
     type Raw = Option<At<Scalar>>;
 
     fn read<'i>(table: &TableReader<'_, 'i>, name: &str, doc: &mut Document<'i>) -> Self::Raw {
+        refuse_quoted::<i64>(&table.value(name, doc)?, doc)?;
         scalar(table, name, "a whole number or \"per-instance\"", doc)
     }
 }
@@ -185,7 +189,16 @@ fn text<'i>(value: &At<&DeValue<'i>>, doc: &mut Document<'i>) -> Option<At<Strin
 
 /// Returns `value` as an integer, or reports a wrong type.
 fn number<'i>(value: &At<&DeValue<'i>>, doc: &mut Document<'i>) -> Option<At<i64>> {
+    refuse_quoted::<i64>(value, doc)?;
     doc.check_type(value, integer(value.value), "a whole number")
+}
+
+/// Reports a string that would be a `T` without its quotes, and then returns `None`.
+fn refuse_quoted<T: FromStr>(value: &At<&DeValue<'_>>, doc: &mut Document<'_>) -> Option<()> {
+    let quoted = value.value.as_str().filter(|text| text.parse::<T>().is_ok());
+    let Some(text) = quoted else { return Some(()) };
+    doc.problems.push(value.problem(format!("\"{text}\" is a text"), "remove the quotes"));
+    None
 }
 
 /// Reads the key `name` as an integer or a string, or reports a wrong type. `expected` describes

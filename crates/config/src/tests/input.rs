@@ -20,6 +20,22 @@ fn a_character_from_a_web_page_is_named() {
 }
 
 #[test]
+fn a_number_or_a_switch_in_quotes_is_told_to_lose_them() {
+    for (key, value) in [
+        ("turbo.instances", "1"),
+        ("turbo.stacks", "1"),
+        ("drain_s", "5"),
+        ("direct_links", "false"),
+    ] {
+        let said = problem(&format!("{key} = \"{value}\"\n{MINIMAL}"), 1, key);
+        assert!(said.ends_with("remove the quotes"), "{said}");
+        assert!(read(&format!("{key} = {value}\n{MINIMAL}")).is_ok(), "{key}");
+    }
+    let said = problem(&format!("drain_s = \"true\"\n{MINIMAL}"), 1, "drain_s");
+    assert!(said.ends_with("write a whole number"), "{said}");
+}
+
+#[test]
 fn control_characters_are_refused_in_paths_and_never_printed() {
     let backend = |address: &str| MINIMAL.replace("127.0.0.1:80", address);
     for text in [
