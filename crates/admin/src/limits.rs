@@ -46,6 +46,9 @@ pub(crate) const VISITS_BYTES_MAX: u64 = 64 << 10;
 /// Most concurrent connections to the admin socket.
 pub const ADMIN_CONNECTIONS_MAX: usize = 16;
 
+/// While the admin socket has no room, it closes a connection that has sent nothing for this long.
+pub(crate) const ADMIN_IDLE_MS_MAX: u64 = 200;
+
 /// Most probes that a process makes at a time; a further request is refused. Each probe holds a
 /// connection to the admin socket.
 pub const ADMIN_PROBES_MAX: usize = 4;

@@ -84,7 +84,7 @@ pub async fn serve(
     process: &dyn Administered,
     resumed: watch::Receiver<()>,
 ) -> Result<(), BindError> {
-    let send_status = |stream| {
+    let send_status = |stream, _| {
         let text = answer(&process.status());
         async move {
             let deadline = Duration::from_secs(limits::ADMIN_SECONDS_MAX);

@@ -149,8 +149,8 @@ pub async fn serve(
     old: Arc<dyn Succession>,
     resumed: watch::Receiver<()>,
 ) -> Result<(), BindError> {
-    let answer = |stream| {
-        let served = serve_connection(stream, Arc::clone(&process), Arc::clone(&old));
+    let answer = |stream, is_full| {
+        let served = serve_connection(stream, is_full, Arc::clone(&process), Arc::clone(&old));
         async move {
             if let Err(error) = served.await {
                 tracing::debug!("admin socket: {error}");
@@ -160,13 +160,24 @@ pub async fn serve(
     serve_socket(ADMIN_SOCKET, path, path_state, resumed, answer).await
 }
 
-/// Serve one connection, which carries either an HTTP request or a JSON line.
+/// Serve one connection, which carries either an HTTP request or a JSON line. An idle connection
+/// is closed while the socket `is_full`.
 async fn serve_connection(
     stream: UnixStream,
+    mut is_full: watch::Receiver<bool>,
     process: Arc<dyn Administered>,
     old: Arc<dyn Succession>,
 ) -> io::Result<()> {
-    if local::is_http(&stream).await? {
+    let must_make_room = async {
+        tokio::time::sleep(Duration::from_millis(limits::ADMIN_IDLE_MS_MAX)).await;
+        is_full.wait_for(|is_full| *is_full).await.is_ok()
+    };
+    let is_http = tokio::select! {
+        biased;
+        is_http = local::is_http(&stream) => is_http?,
+        true = must_make_room => return Ok(()),
+    };
+    if is_http {
         local::answer(stream, process).await
     } else {
         lines::answer(stream, &*process, &*old).await
@@ -174,7 +185,8 @@ async fn serve_connection(
 }
 
 /// Bind a socket, and call `answer` for each connection. The number of concurrent connections is
-/// bounded. Dropping the future removes the socket.
+/// bounded, and `answer` can watch whether that bound is reached. Dropping the future removes the
+/// socket.
 ///
 /// `path_state` is the expected state of `path` at the first bind. `resumed` signals that an
 /// upgrade has failed. If the socket file is no longer ours by then, the socket is bound again.
@@ -186,18 +198,21 @@ pub(super) async fn serve_socket<Answered: Future<Output = ()> + Send + 'static>
     path: &Path,
     path_state: PathState,
     mut resumed: watch::Receiver<()>,
-    answer: impl Fn(UnixStream) -> Answered,
+    answer: impl Fn(UnixStream, watch::Receiver<bool>) -> Answered,
 ) -> Result<(), BindError> {
     let SocketRole { name, state_after_upgrade, .. } = role;
     let bind_error = |failure| BindError { role, path: path.to_owned(), failure };
     let (mut listener, mut file) =
         listen_when_there_is_room(path, path_state).await.map_err(bind_error)?;
     let permits = Arc::new(Semaphore::new(limits::ADMIN_CONNECTIONS_MAX));
+    let is_full = watch::Sender::new(false);
     // Keeps repeated errors of `accept` from flooding the log.
     let repeats = Repeats::new();
     loop {
         let next = async {
+            is_full.send_replace(permits.available_permits() == 0);
             let permit = Arc::clone(&permits).acquire_owned().await;
+            is_full.send_replace(false);
             (permit, next_connection(|| listener.accept(), name, &repeats).await)
         };
         let (permit, (stream, _)) = tokio::select! {
@@ -213,7 +228,7 @@ pub(super) async fn serve_socket<Answered: Future<Output = ()> + Send + 'static>
                 continue;
             }
         };
-        let answered = answer(stream);
+        let answered = answer(stream, is_full.subscribe());
         runtime::spawn(async move {
             answered.await;
             drop(permit);

@@ -297,14 +297,31 @@ fn a_line_without_end_is_cut_and_silent_connections_do_not_keep_others_out_for_e
         BufReader::new(endless).read_line(&mut answer).expect("an answer");
         assert!(answer.starts_with("{\"error\":"), "{answer}");
         client::status(&path).expect("the last slot is free again");
-        // Now all are taken: the next one is served when the deadline has ended another.
+        // Now all are taken: the next one is served when a silent one has made room.
         let _last = connect();
         assert!(say(&path, b"{\"command\":\"status\"}\n").contains("example.onion"));
         for mut one in silent {
-            // Nothing but an end: closed by the deadline.
+            // Nothing but an end: closed to make room, or by the deadline.
             one.set_read_timeout(Some(Duration::from_secs(60))).expect("a socket");
             assert_eq!(one.read(&mut [0]).expect("a close"), 0);
         }
+    });
+}
+
+#[test]
+fn idle_connections_make_room_for_a_request_before_their_deadline() {
+    let (_directory, path) = place();
+    while_served(&path, |path| {
+        let connect = || UnixStream::connect(&path).expect("it listens");
+        // This connection's deadline comes first, and it is not idle.
+        let mut slow = connect();
+        slow.write_all(b"{").expect("there is room");
+        let _idle: Vec<_> = (0..limits::ADMIN_CONNECTIONS_MAX).map(|_| connect()).collect();
+        client::status(&path).expect("an idle connection has made room");
+        slow.write_all(b"\"command\":\"status\"}\n").expect("no deadline has passed");
+        let mut answer = String::new();
+        BufReader::new(slow).read_line(&mut answer).expect("an answer");
+        assert!(answer.contains("example.onion"), "{answer}");
     });
 }
 
