@@ -132,10 +132,10 @@ pub mod status {
         DiskStatus, Engine, FullStatus, HydraMode, HydraState, HydraStatus, InstanceRole,
         InstanceState, InstanceStatus, KeyOnDisk, KeysKind, KeysState, LinkStatus, ListenStatus,
         LookUpsStatus, MemoryStatus, NetworkStatus, NodeRole, NodeState, NodeStatus,
-        NodesHydraStatus, PortServingStatus, PowStatus, Protection, RecentStatus, ReloadStatus,
-        RouletteLevel, RouletteState, RouletteStatus, SelectionEvent, SelectionEventKind,
-        SelectionReason, ServiceState, ServiceStatus, ServingLevel, ServingStatus, ServingStep,
-        TurboStatus, UploadCounts, VaultStatus, VerificationStatus,
+        NodesHydraStatus, OpenFilesStatus, PortServingStatus, PowStatus, Protection, RecentStatus,
+        ReloadStatus, RouletteLevel, RouletteState, RouletteStatus, SelectionEvent,
+        SelectionEventKind, SelectionReason, ServiceState, ServiceStatus, ServingLevel,
+        ServingStatus, ServingStep, TurboStatus, UploadCounts, VaultStatus, VerificationStatus,
     };
     #[doc(inline)]
     pub use rustbalance_types::histogram::{Durations, Percentiles};

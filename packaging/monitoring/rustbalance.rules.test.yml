@@ -490,6 +490,29 @@ tests:
               summary: The log of a has lost lines
               runbook: docs/monitoring.md#rustbalanceloglineslost
 
+  - name: a version that grows old, at its limit of open files
+    interval: 1m
+    input_series:
+      - {series: 'rustbalance_protocols_missing{instance="a"}', values: '0x3 1x6'}
+      - {series: 'rustbalance_open_files_refused_total{instance="a"}', values: '0x3 9x6'}
+    alert_rule_test:
+      - {alertname: RustBalanceProtocolMissing, eval_time: 2m}
+      - alertname: RustBalanceProtocolMissing
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: 'RustBalance on a lacks a protocol that Tor asks for: upgrade it'
+              runbook: docs/monitoring.md#rustbalanceprotocolmissing
+      - {alertname: RustBalanceOpenFilesShort, eval_time: 2m}
+      - alertname: RustBalanceOpenFilesShort
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: RustBalance on a refuses streams at its limit of open files
+              runbook: docs/monitoring.md#rustbalanceopenfilesshort
+
   - name: a disk that fills up
     interval: 1m
     input_series:

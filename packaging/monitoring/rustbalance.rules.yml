@@ -197,6 +197,13 @@ groups:
           summary: "The consensus of {{ $labels.instance }} has expired"
           runbook: docs/monitoring.md#rustbalanceconsensusexpired
 
+      - alert: RustBalanceProtocolMissing
+        expr: rustbalance_protocols_missing == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "RustBalance on {{ $labels.instance }} lacks a protocol that Tor asks for: upgrade it"
+          runbook: docs/monitoring.md#rustbalanceprotocolmissing
+
       - alert: RustBalanceBackendsFull
         expr: >-
           rustbalance_port_waiting_streams > 0
@@ -284,6 +291,13 @@ groups:
         annotations:
           summary: "A changed setting on {{ $labels.instance }} waits for a restart"
           runbook: docs/monitoring.md#rustbalancerestartpending
+
+      - alert: RustBalanceOpenFilesShort
+        expr: increase(rustbalance_open_files_refused_total[5m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "RustBalance on {{ $labels.instance }} refuses streams at its limit of open files"
+          runbook: docs/monitoring.md#rustbalanceopenfilesshort
 
       - alert: RustBalanceDiskFull
         expr: rustbalance_disk_full == 1

@@ -207,7 +207,8 @@ fn only_reachable_addresses_of_relays_with_two_are_dialled() {
     };
     let address = backend(move |from| proxy(from, &slow).unwrap_or_default());
     let address = address.expect("loopback has ports");
-    start(&near, &format!("{}[arti.channel]\noutbound_proxy = \"http://{address}\"", only("*:*")));
+    let channel = format!("[arti.channel]\noutbound_proxy = \"http://ops:bluedoor@{address}\"");
+    start(&near, &(only("*:*") + &channel));
     let asked = asked.lock().expect("no thread panics");
     assert!(asked.iter().all(|relay| relay.starts_with("127.")), "{asked:?}");
 }
@@ -302,12 +303,14 @@ fn a_service_has_both_layers_of_vanguards_by_default() {
     }
 }
 
-/// Answer an HTTP CONNECT once `asked` has seen its address, and carry the bytes.
+/// Answer an HTTP CONNECT with the login `ops:bluedoor` once `asked` has seen its address, and
+/// carry the bytes.
 fn proxy(mut from: TcpStream, asked: &impl Fn(&str)) -> Option<()> {
     // The client sends nothing more before the answer.
     let lines = BufReader::new(from.try_clone().ok()?).lines().map_while(Result::ok);
     let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
     let relay = head.first()?.split(' ').nth(1)?;
+    head.iter().find(|line| *line == "Proxy-Authorization: Basic b3BzOmJsdWVkb29y")?;
     asked(relay);
     let to = TcpStream::connect(relay).ok()?;
     from.write_all(b"HTTP/1.1 200 OK\r\n\r\n").ok()?;
@@ -321,7 +324,7 @@ fn all_links_go_through_the_outbound_proxy() {
     let (lab, client) = crate::lab();
     let address =
         backend(|from| proxy(from, &|_| ()).unwrap_or_default()).expect("loopback has ports");
-    let turbo_lines = format!("[arti.channel]\noutbound_proxy = \"http://{address}\"");
+    let turbo_lines = format!("[arti.channel]\noutbound_proxy = \"http://ops:bluedoor@{address}\"");
     let service = Service::start(lab, &Spec { turbo_lines, ..Spec::default() });
     assert_eq!(fetch(client, &service, 4, 4), [""; 0], "{}", service.log());
     let direct = connections_to_relays(service.pid(), lab.relays());

@@ -47,6 +47,19 @@ fn a_process_without_descriptors_lives_on_and_serves_again() {
     assert!(service.wait(60).success(), "{}", service.log());
 }
 
+#[test]
+fn idle_streams_leave_descriptors_to_the_admin_socket() {
+    let (lab, client) = crate::lab();
+    let service = Service::start(lab, &Spec { backends: vec![echo()], ..Spec::default() });
+    let limit = descriptors(service.pid()) * 2;
+    limit_descriptors(service.pid(), limit);
+    assert_eq!(service.status()["open_files"]["limit"], limit);
+    let open = || client.stream(&service.onion, 80, "idle").ok();
+    let idle: Vec<_> = std::iter::from_fn(open).take(limit).collect();
+    assert!((1..limit / 2).contains(&idle.len()), "{} of {limit}\n{}", idle.len(), service.log());
+    assert_eq!(service.status()["open_files"]["refusing"], true);
+}
+
 /// The soft limit of open files of a process.
 fn soft_limit(pid: u32) -> usize {
     let limits = std::fs::read_to_string(format!("/proc/{pid}/limits")).expect("it runs");

@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use arti_client::config::dir::NetworkConfig;
+use nix::sys::signal::Signal;
 use rustbalance_tor::ArtiSettings;
 use rustbalance_types::clock;
 use support::cpu_time;
@@ -46,14 +47,24 @@ fn several_stacks_come_to_rest_on_ten_thousand_relays() {
 }
 
 #[test]
-fn a_required_subprotocol_that_is_missing_ends_the_process_and_its_next_start() {
+fn a_required_subprotocol_that_is_missing_ends_the_process_and_its_next_start_waits() {
     let protocols = PROTOCOLS.replace("Link=4 ", "Link=4,60 ");
     let place = place(&Directory::generate(100, clock::wall(), &protocols), 1);
-    for _ in 0..2 {
-        let answer = place.rustbalance(&["run", "--config", "rustbalance.toml"]);
-        assert_eq!(answer.code, 1, "{answer:?}");
-        assert!(answer.err.contains("requires the subprotocols Link=60"), "{answer:?}");
+    let cause = "requires the subprotocols Link=60";
+    let answer = place.rustbalance(&["run", "--config", "rustbalance.toml"]);
+    assert!(answer.code == 1 && answer.err.contains(cause), "{answer:?}");
+    let doctor = place.rustbalance(&["doctor", "--config", "rustbalance.toml"]);
+    assert!(doctor.code == 1 && doctor.out.contains(cause), "{doctor:?}");
+
+    let mut process = Process::start(&place);
+    process.wait_for("it warns", |process| process.read("err").find(cause));
+    let status = process.status().expect("it waits");
+    for text in [&status["network"]["trouble"], &status["serving"]["cause"]] {
+        assert!(text.as_str().is_some_and(|text| text.contains(cause)), "{status:#}");
     }
+    assert_eq!(status["network"]["failed_total"], 0, "it dials no relay");
+    process.signal(Signal::SIGTERM);
+    assert!(process.end().success(), "{}", process.read("err"));
 }
 
 #[test]
@@ -115,7 +126,15 @@ fn a_recommended_subprotocol_that_is_missing_is_a_warning() {
     process.wait_for("it warns", |process| {
         process.read("err").contains("recommends the subprotocols Link=60").then_some(())
     });
-    process.wait_for("it goes on", |process| process.status());
+    let status = process.wait_for("it goes on", |process| process.status());
+    assert_eq!(status["network"]["missing_protocols"], "Link=60");
+    let assert_warns = |command| {
+        let said = place.rustbalance(&[command, "--config", "rustbalance.toml"]);
+        assert!(said.out.contains("the subprotocols Link=60"), "{said:?}");
+    };
+    ["status", "doctor"].into_iter().for_each(assert_warns);
+    drop(process);
+    assert_warns("doctor");
 }
 
 #[test]

@@ -17,6 +17,7 @@ mod holders;
 mod hostname;
 mod library;
 mod maintenance;
+mod outbound_proxy;
 mod package_root;
 mod probe;
 mod process;

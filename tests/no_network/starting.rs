@@ -6,7 +6,9 @@
 mod addresses;
 mod backends;
 mod full_disk;
+mod late_address;
 mod name_service;
+mod open_files;
 mod packaging;
 mod paths;
 mod refusals;

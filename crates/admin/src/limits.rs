@@ -70,6 +70,9 @@ pub const CLUSTER_COMMAND_SECONDS_MAX: u64 = 60;
 /// connection; if none is idle, the new connection is answered with 503 and closed.
 pub(crate) const HTTP_CONNECTIONS_MAX: usize = 128;
 
+/// The same limit for the HTTP connections whose file descriptors are of the process's reserve.
+pub(crate) const HTTP_RESERVED_CONNECTIONS_MAX: usize = 8;
+
 /// Time limit for receiving a request's head, counted from the start of the connection or from the
 /// last answer. A slower connection is closed.
 pub(crate) const HTTP_HEAD_SECONDS_MAX: u64 = 15;

@@ -86,6 +86,7 @@ fn check(args: &CheckArgs, out: &mut impl Write, err: &mut impl Write) -> std::i
     let mut warnings = config.warnings.clone();
     warnings.extend(user_warning);
     warnings.extend(preflight::route_warning(&config));
+    warnings.extend(preflight::address_warnings(&config));
     warnings.extend(preflight::metrics_token_warning(&config));
     warnings.extend(file_warnings(&config, &start_problems));
     warnings.extend(preflight::cluster_warning(&config, &start_problems));

@@ -16,7 +16,7 @@ use rustbalance_node::preflight::state_files::FileProblems;
 use rustbalance_node::preflight::{self, Lasts, StartProblem};
 use rustbalance_node::resources::capacity::configured_plan;
 use rustbalance_proxy::config::{BackendAddress, ListenConfig};
-use rustbalance_status::NodeStatus;
+use rustbalance_status::{FullStatus, NodeStatus, warnings};
 use rustbalance_types::clock::{self, rfc3339};
 use rustbalance_vault::Ending;
 use rustbalance_vault::unlock::{Found, Unlocker};
@@ -111,11 +111,12 @@ fn configuration_findings(loaded: Option<Result<FullConfig, ConfigError>>) -> Ve
         Ok(text) => finding(Grade::Ok, "backend", text),
         Err(text) => finding(Grade::Warn, "backend", text),
     }));
-    let route = preflight::route_warning(&config);
-    findings.extend(route.map(|text| finding(Grade::Warn, "network", text)));
+    let is_running = problems.iter().any(|problem| problem.lasts == Lasts::Running);
+    let status = is_running.then(|| client::status(&config.admin_socket()).ok()).flatten();
+    findings.extend(network_findings(&config, status.as_ref()));
     let cluster = preflight::cluster_warning(&config, &problems);
     findings.extend(cluster.map(|text| finding(Grade::Fail, "cluster", text)));
-    findings.extend(node_findings(&config));
+    findings.extend(status.into_iter().flat_map(process_findings));
     findings.extend(key_findings(&config));
     let log = crate::logging::check(&config.log).err();
     findings.extend(log.map(|text| finding(Grade::Fail, "log", text)));
@@ -127,14 +128,34 @@ fn configuration_findings(loaded: Option<Result<FullConfig, ConfigError>>) -> Ve
     findings
 }
 
-/// Warns of each node for which the running process of a cluster reports a problem, such as a port
-/// that the node lacks.
-fn node_findings(config: &FullConfig) -> Vec<Finding> {
-    let status = config.cluster.enabled.then(|| client::status(&config.admin_socket()).ok());
-    let cluster = status.flatten().and_then(|status| status.cluster);
-    let members = cluster.into_iter().flat_map(|cluster| cluster.members);
+/// Checks the way to the Tor network, and the addresses to listen at. A running process knows
+/// more, and has the `status`. Without one, the proxy and the cached consensus are asked.
+fn network_findings(config: &FullConfig, status: Option<&FullStatus>) -> Vec<Finding> {
+    let trouble = status.and_then(|status| status.network.trouble.clone());
+    let texts = trouble.or_else(|| preflight::route_warning(config)).into_iter();
+    let texts = texts.chain(preflight::address_warnings(config));
+    let mut findings = Vec::from_iter(texts.map(|text| finding(Grade::Warn, "network", text)));
+    if status.is_none() {
+        findings.extend(preflight::proxy_result(config).map(|tried| match tried {
+            Ok(text) => finding(Grade::Ok, "network", text),
+            Err(text) => finding(Grade::Warn, "network", text),
+        }));
+        findings.extend(preflight::missing_protocols(config).map(|missing| {
+            let grade = if missing.required_at.is_some() { Grade::Fail } else { Grade::Warn };
+            finding(grade, "network", missing.to_string())
+        }));
+    }
+    findings
+}
+
+/// Repeats the warnings of the running process. Also warns of each node of its cluster that has a
+/// problem, such as a port that the node lacks.
+fn process_findings(status: FullStatus) -> Vec<Finding> {
+    let own = warnings::of_process(&status).into_iter().map(|text| ("process", text));
+    let members = status.cluster.into_iter().flat_map(|cluster| cluster.members);
     let text = |member: NodeStatus| Some(format!("node {:?}: {}", member.node, member.reason?));
-    members.filter_map(text).map(|text| finding(Grade::Warn, "cluster", text)).collect()
+    let of_nodes = members.filter_map(text).map(|text| ("cluster", text));
+    own.chain(of_nodes).map(|(what, text)| finding(Grade::Warn, what, text)).collect()
 }
 
 /// Reports when each service's credentials (keys derived for some time periods) expire. On a

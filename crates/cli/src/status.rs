@@ -12,7 +12,9 @@ use rustbalance_status::view::{
     ShownBackendState, addresses_text, age, check_text, engine_word, format_seconds,
     instance_label, is_stale, service_label, unchecked_text,
 };
-use rustbalance_status::{BackendStatus, ClusterStatus, FullStatus, ServiceStatus, questions};
+use rustbalance_status::{
+    BackendStatus, ClusterStatus, FullStatus, ServiceStatus, questions, warnings,
+};
 use rustbalance_types::clock;
 
 use self::summaries::StatusTable;
@@ -146,6 +148,7 @@ fn format_with(status: &FullStatus, short: &[StatusTable]) -> String {
     if let Some(disk) = status.disk.as_ref().filter(|disk| disk.full) {
         text.push_str(&format!("the disk of {} is full; make room\n", disk.path));
     }
+    text.extend(warnings::of_process(status).iter().map(|warning| format!("\n{warning}\n")));
     let skew = clock_skew(status.clock_skew_ms);
     let memory = &status.memory;
     text.push_str(&format!(

@@ -6,6 +6,10 @@
 
 use std::io;
 
+use rustbalance_runtime::open_files;
+
+use crate::outbound_proxy::ProxyFailure;
+
 /// The result of one connection attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConnectOutcome {
@@ -21,8 +25,12 @@ pub enum ConnectOutcome {
     TimedOut,
     /// This machine's own rules forbid the connection.
     Forbidden,
+    /// No file descriptor was left for the socket.
+    NoDescriptor,
+    /// The `outbound_proxy` has given no connection.
+    Proxy(ProxyFailure),
     /// Any other error.
-    Other,
+    Other(io::ErrorKind),
 }
 
 /// The number of failures of each kind since the last established connection.
@@ -38,8 +46,16 @@ pub struct Failures {
     pub silent: u64,
     /// This machine's own rules, such as its packet filter, forbade the connection.
     pub forbidden: u64,
+    /// No file descriptor was left for the socket.
+    pub no_descriptor: u64,
+    /// The `outbound_proxy` has given no connection.
+    pub proxy: u64,
+    /// The latest of those failures.
+    pub proxy_failure: Option<ProxyFailure>,
     /// Any other error.
     pub other: u64,
+    /// The latest of those errors.
+    pub other_kind: Option<io::ErrorKind>,
 }
 
 /// The counts of connection attempts to relays, summed over all cores.
@@ -68,7 +84,15 @@ impl Attempts {
             ConnectOutcome::Refused => &mut failures.refused,
             ConnectOutcome::TimedOut => &mut failures.silent,
             ConnectOutcome::Forbidden => &mut failures.forbidden,
-            ConnectOutcome::Other => &mut failures.other,
+            ConnectOutcome::NoDescriptor => &mut failures.no_descriptor,
+            ConnectOutcome::Proxy(failure) => {
+                failures.proxy_failure = Some(failure);
+                &mut failures.proxy
+            }
+            ConnectOutcome::Other(kind) => {
+                failures.other_kind = Some(kind);
+                &mut failures.other
+            }
         };
         *count += 1;
         self.failed_total += 1;
@@ -89,7 +113,8 @@ pub(crate) fn outcome(error: &io::Error) -> ConnectOutcome {
         io::ErrorKind::TimedOut => ConnectOutcome::TimedOut,
         // A rule of the packet filter, or of the service manager (`IPAddressDeny`).
         io::ErrorKind::PermissionDenied => ConnectOutcome::Forbidden,
-        _ => ConnectOutcome::Other,
+        _ if open_files::is_lack(error) => ConnectOutcome::NoDescriptor,
+        kind => ConnectOutcome::Other(kind),
     }
 }
 
@@ -112,7 +137,9 @@ mod tests {
         for number in [Errno::EPERM, Errno::EACCES] {
             assert_eq!(meaning(number as i32), ConnectOutcome::Forbidden, "{number}");
         }
-        assert_eq!(meaning(Errno::EMFILE as i32), ConnectOutcome::Other);
+        assert_eq!(meaning(Errno::EMFILE as i32), ConnectOutcome::NoDescriptor);
+        let other = ConnectOutcome::Other(io::ErrorKind::OutOfMemory);
+        assert_eq!(meaning(Errno::ENOMEM as i32), other);
     }
 
     #[test]

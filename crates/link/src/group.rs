@@ -18,6 +18,7 @@ use rustbalance_types::sync::{Mutex, RwLock};
 
 use crate::attempts::{Attempts, ConnectOutcome};
 use crate::first_hop::EndedLinks;
+use crate::outbound_proxy::OutboundProxy;
 use crate::reachable::ReachableAddrs;
 use crate::registry::{LinkRecord, LinkRegistry};
 
@@ -170,6 +171,11 @@ impl CoreGroup {
         let sources = self.sources.get()?;
         let index = usize::from(self.stack_of(current_core())).checked_rem(sources.len())?;
         sources.get(index).copied()
+    }
+
+    /// Returns the `outbound_proxy`, if there is one.
+    pub(crate) fn proxy(&self) -> Option<&OutboundProxy> {
+        self.reachable.get()?.proxy.as_ref()
     }
 
     /// Creates the record of a link that the calling core has opened. A *direct* link is one for

@@ -29,6 +29,7 @@ mod late_destroy;
 pub mod limits;
 pub mod multiplexer;
 mod offer;
+mod outbound_proxy;
 pub mod owner;
 mod reachable;
 pub mod registry;
@@ -43,6 +44,7 @@ pub mod trusted_time;
 
 pub use self::attempts::{Attempts, Failures};
 pub use self::group::{CoreGroup, circuits_started, connect_attempts, open_links};
+pub use self::outbound_proxy::{OutboundProxy, ProxyFailure, ProxyFault, ProxyScheme};
 pub use self::reachable::ReachableAddrs;
 pub use self::registry::LinkRecord;
 pub use self::rtcompat::CoreRuntime;

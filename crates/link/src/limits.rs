@@ -7,6 +7,13 @@
 use rustbalance_circuit::cell::CELL_BYTES;
 use rustbalance_types::limits::INSTANCES_MAX;
 
+/// The longest head of an HTTP proxy's answer.
+pub(crate) const PROXY_ANSWER_BYTES_MAX: usize = 16 * 1024;
+/// The most headers in that answer.
+pub(crate) const PROXY_ANSWER_HEADERS_MAX: usize = 64;
+/// How long a trial of the proxy waits for each step. arti allows a whole link this time.
+pub(crate) const PROXY_TRIAL_SECONDS_MAX: u64 = 5;
+
 /// The maximum plaintext of a TLS record (RFC 8446, section 5.1).
 pub(crate) const RECORD_DATA_BYTES_MAX: usize = 1 << 14;
 

@@ -39,7 +39,7 @@ use tor_rtcompat::{
 };
 
 use crate::connector::Connector;
-use crate::group::{SpawnKind, note_circuit_started, spawn_link_reactor};
+use crate::group::{SpawnKind, current_group, note_circuit_started, spawn_link_reactor};
 use crate::shared::take_last_flushed_core;
 use crate::stream::LinkStream;
 use crate::{replay, tls, trusted_time};
@@ -245,7 +245,11 @@ impl NetStreamProvider<SocketAddr> for CoreRuntime {
         match replay::age() {
             // A handshake is being replayed, so the link is open already.
             Some(_) => LinkStream::placeholder(*addr),
-            None => LinkStream::connect(*addr).await,
+            None if current_group().is_some_and(|group| group.reachable.get().is_some()) => {
+                LinkStream::connect(*addr).await
+            }
+            // Such a thread does not know of the proxy or of `reachable_addrs`.
+            None => Err(unsupported("only a core of a Tor stack opens links")),
         }
     }
 

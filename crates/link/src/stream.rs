@@ -22,12 +22,12 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures::channel::oneshot;
-use futures::io::{AsyncRead, AsyncWrite};
+use futures::io::{AllowStdIo, AsyncRead, AsyncWrite};
 use nix::sys::socket::setsockopt;
 use nix::sys::socket::sockopt::IpBindAddressNoPort;
 use rustbalance_runtime::tcp_info::{TcpInfo, tcp_info};
 use rustbalance_runtime::unsent::{set_pacing_rate, unsent_bytes};
-use rustbalance_runtime::{CoreHandle, ring};
+use rustbalance_runtime::{CoreHandle, open_files, ring};
 use tokio::io::ReadBuf;
 use tokio::net::{TcpSocket, TcpStream};
 use tor_rtcompat::StreamOps;
@@ -37,8 +37,8 @@ pub use self::handover::DialHold;
 pub(crate) use self::handover::is_dialling;
 use crate::group::current_group;
 use crate::limits;
+use crate::outbound_proxy::{OutboundProxy, ProxyFault};
 use crate::owner::{LinkOwner, opens_direct};
-use crate::reachable::requested_address;
 use crate::registry::{LinkRecord, is_proxy};
 use crate::samples::LinkSamples;
 
@@ -55,8 +55,6 @@ pub struct LinkStream {
     socket: LinkSocket,
     /// The link's counters and state. `None` on a thread that is not a core (tests).
     record: Option<Arc<LinkRecord>>,
-    /// Whether the peer is a proxy that has not been asked to connect to a relay yet.
-    awaits_proxy_request: bool,
 }
 
 /// Check that `source` can be the source address of links.
@@ -67,10 +65,30 @@ pub fn check_source(source: Ipv4Addr) -> io::Result<()> {
     std::net::UdpSocket::bind((source, 0)).map(drop)
 }
 
+/// Asks `proxy` for a connection to `relay` as a link from `source` would, and closes it. Blocks.
+///
+/// # Errors
+/// The reason why the proxy has given none.
+pub fn check_proxy(
+    proxy: &OutboundProxy,
+    relay: SocketAddr,
+    source: Option<Ipv4Addr>,
+) -> Result<(), ProxyFault> {
+    let wait_max = Duration::from_secs(limits::PROXY_TRIAL_SECONDS_MAX);
+    let connected = new_socket(proxy.address, source).and_then(|socket| {
+        socket.connect_timeout(&proxy.address.into(), wait_max)?;
+        socket.set_read_timeout(Some(wait_max)).map(|()| socket)
+    });
+    let socket = connected.map_err(|error| ProxyFault::Unreachable(error.kind()))?;
+    futures::executor::block_on(proxy.request(&mut AllowStdIo::new(socket), relay))
+}
+
 /// Creates a socket for a link to `peer`, bound to `source` if one is given.
 fn new_socket(peer: SocketAddr, source: Option<Ipv4Addr>) -> io::Result<socket2::Socket> {
     let domain = socket2::Domain::for_address(peer);
-    let socket = socket2::Socket::new(domain, socket2::Type::STREAM, None)?;
+    let socket = socket2::Socket::new(domain, socket2::Type::STREAM, None);
+    // Clients choose the relays of direct links, and so their number.
+    let socket = if opens_direct() { open_files::for_client(socket) } else { socket }?;
     // Lets a later link have this port while the kernel still keeps the connection in TIME_WAIT.
     socket.set_reuse_address(true)?;
     if let Some(source) = source {
@@ -105,19 +123,18 @@ impl LinkSocket {
 }
 
 impl LinkStream {
-    /// Connect to a relay's OR port, or to the outbound proxy. Binds to the source address that is
-    /// configured for the calling core, if there is one.
+    /// Connect to a relay's OR port, through the outbound proxy if there is one. Binds to the
+    /// source address that is configured for the calling core, if there is one.
     ///
     /// # Errors
     /// The errors of `bind(2)` and `connect(2)`; `EADDRNOTAVAIL` for a relay's IPv6 address if
     /// links have an IPv4 source address; `PermissionDenied` for an address that `reachable_addrs`
-    /// excludes.
+    /// excludes; a [`ProxyFault`].
     pub async fn connect(peer: SocketAddr) -> io::Result<LinkStream> {
         let group = current_group();
         let reachable = group.as_ref().and_then(|group| group.reachable.get());
-        let is_proxy = reachable.is_some_and(|reachable| reachable.is_proxy(peer));
         // Check first: an excluded address does not count as a failed attempt.
-        if !is_proxy && let Some(reachable) = reachable {
+        if let Some(reachable) = reachable {
             reachable.check(peer)?;
         }
         if let Some(group) = group.as_ref().filter(|_| !opens_direct()) {
@@ -130,7 +147,7 @@ impl LinkStream {
             None => LinkStream::open(peer).await,
         };
         attempt.end(&link);
-        Ok(LinkStream { awaits_proxy_request: is_proxy, ..link? })
+        link
     }
 
     /// Connect in a task on `core`, so that the socket belongs to that core's ring.
@@ -146,8 +163,10 @@ impl LinkStream {
     }
 
     /// Connect on the calling core.
-    async fn open(peer: SocketAddr) -> io::Result<LinkStream> {
+    async fn open(relay: SocketAddr) -> io::Result<LinkStream> {
         let group = current_group();
+        let proxy = group.as_ref().and_then(|group| group.proxy());
+        let peer = proxy.map_or(relay, |proxy| proxy.address);
         let source = group.as_ref().and_then(|group| group.source());
         // Only a link that may lead to a guard reuses the port of a half-open link.
         let group_if_guard = group.as_deref().filter(|_| !opens_direct());
@@ -163,8 +182,11 @@ impl LinkStream {
         // guard. By default the kernel would keep the connection for a quarter of an hour, and arti
         // would keep trying to use it.
         options.set_tcp_user_timeout(Some(Duration::from_millis(limits::GUARD_ANSWER_MS_MAX)))?;
-        let record = group.map(|group| group.record_link(peer, opens_direct()));
-        let link = LinkStream { socket, record, awaits_proxy_request: false };
+        let mut link = LinkStream { socket, record: None };
+        if let Some(proxy) = proxy {
+            proxy.request(&mut link, relay).await.map_err(io::Error::other)?;
+        }
+        link.record = group.map(|group| group.record_link(peer, opens_direct()));
         link.note_connected();
         Ok(link)
     }
@@ -259,16 +281,6 @@ impl LinkStream {
         let _ = set_pacing_rate(self.socket.options().as_fd(), bytes_per_second);
     }
 
-    /// Refuse a message that asks the proxy for an address which is not allowed.
-    fn check_proxy_request(&mut self, message: &[u8]) -> io::Result<()> {
-        let Some(relay) = requested_address(message) else { return Ok(()) };
-        let group = current_group();
-        let reachable = group.as_ref().and_then(|group| group.reachable.get());
-        reachable.map_or(Ok(()), |reachable| reachable.check(relay))?;
-        self.awaits_proxy_request = false;
-        Ok(())
-    }
-
     fn count_received(&self, length: usize) {
         if let Some(record) = &self.record {
             record.bytes_in.fetch_add(length as u64, Ordering::Relaxed);
@@ -317,9 +329,6 @@ impl AsyncWrite for LinkStream {
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
-        if this.awaits_proxy_request {
-            slices.iter().try_for_each(|message| this.check_proxy_request(message))?;
-        }
         let polled = match &mut this.socket {
             LinkSocket::Ring(socket) => socket.poll_send(cx, slices),
             LinkSocket::Tokio(socket, _) => {

@@ -399,8 +399,8 @@ async fn listen(local_node: &LocalNode, follows_process: bool) -> LinkListener {
 
 fn cannot_listen(address: SocketAddr, error: &std::io::Error) -> String {
     format!(
-        "cannot listen for other nodes at {address}: {error}; free that address, or change \
-         `listen` in [cluster]"
+        "cannot listen for other nodes at {address}: {error}; {}, or change `listen` in [cluster]",
+        rustbalance_runtime::listen::advice(error)
     )
 }
 

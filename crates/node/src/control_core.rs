@@ -26,7 +26,8 @@ use crate::services::registry::ServiceShared;
 use futures::FutureExt as _;
 use futures::future::{LocalBoxFuture, maybe_done};
 use rustbalance_runtime::{self as runtime, CoreId, Driver, pinning};
-use rustbalance_tor::{OnionClient, TorStack};
+use rustbalance_tor::limits::NETWORK_RETRY_SECONDS;
+use rustbalance_tor::{OnionClient, TorStack, protocols};
 use rustbalance_types::clock;
 use tokio::sync::watch;
 
@@ -120,8 +121,13 @@ impl ControlCore {
         }
         // The socket stays until the state is stored: it shows that this process still runs.
         let mut admin_socket = self.admin_handler.serve().boxed_local();
-        let tasks = self.run_tasks(start_steps, &mut admin_socket, calls).boxed_local();
+        let mut tasks = self.run_tasks(start_steps, &mut admin_socket, calls).boxed_local();
         if self.process.uses_tor {
+            tokio::select! {
+                biased;
+                () = self.wait_while_protocol_required() => {}
+                ended = &mut tasks => return ended,
+            }
             return self.serve_with_tor(tasks).boxed_local().await;
         }
         tokio::select! {
@@ -165,6 +171,21 @@ impl ControlCore {
         }
     }
 
+    /// Waits while the cached consensus requires a subprotocol that this program lacks. An exit
+    /// would make the supervisor start the process again and again, and no status would say why.
+    /// The new process of an upgrade does not wait: it fails, and the old process goes on.
+    async fn wait_while_protocol_required(&self) {
+        let ProcessContext { components, lifecycle, resources, .. } = &*self.process;
+        while !lifecycle.state().is_successor()
+            && let Some(missing) = protocols::cached(&resources.arti)
+            && missing.required_at.is_some()
+        {
+            components.bootstrap.set_waiting_for(Some(&missing.to_string()));
+            components.bootstrap.note_protocols(Some(missing));
+            runtime::sleep(Duration::from_secs(NETWORK_RETRY_SECONDS)).await;
+        }
+    }
+
     /// Start the Tor stack, and run its tasks until `other_tasks` end.
     async fn serve_with_tor(
         &self,
@@ -188,10 +209,11 @@ impl ControlCore {
             };
             tokio::join!(daemons.as_mut(), end_early, pending::<()>());
         };
+        let note_protocols = |missing| components.bootstrap.note_protocols(missing);
         let ended = tokio::select! {
             ended = self.publish(Arc::clone(&stack)) => ended,
             ended = other_tasks => ended,
-            error = stack.watch_protocols() => Err(error.to_string()),
+            error = stack.watch_protocols(note_protocols) => Err(error.to_string()),
             () = memory.watch(registry, listeners, cores, stack.queue_quota()) => Ok(()),
             () = outages::watch(registry, cores, stacks) => Ok(()),
             () = link_ports::keep(state_dir.path(), owns_dir()) => Ok(()),

@@ -13,6 +13,7 @@ use nix::fcntl::AT_FDCWD;
 use nix::sys::stat::{FchmodatFlags, Mode, fchmodat};
 use nix::unistd::{AccessFlags, access, getegid, geteuid};
 use rustbalance_config::{ControlAddress, ControlConfig, FullConfig};
+use rustbalance_runtime::listen::{advice, bind, bound_socket};
 use rustbalance_torcontrol::limits::CONTROL_CONNECTIONS_MAX;
 use rustbalance_torcontrol::{COOKIE_BYTES, ControlCookie, ControlSecrets};
 use rustbalance_types::no_follow;
@@ -62,7 +63,7 @@ pub(crate) enum ControlListener {
 /// Why the control port cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ControlPortError {
-    #[error("[control] listen: cannot listen at {0}: {1}; free the address, or write another")]
+    #[error("[control] listen: cannot listen at {}: {}; {}, or write another", .0, .1, advice(.1))]
     Listen(ControlAddress, #[source] io::Error),
     #[error("[control] cookie_file: cannot write {0}: {1}; write another path")]
     Cookie(String, #[source] io::Error),
@@ -131,7 +132,7 @@ pub(crate) fn check(config: &FullConfig, is_upgrade: bool) -> Result<(), Control
         _ => Ok(()),
     };
     let checked = match address {
-        ControlAddress::Tcp(address) => std::net::TcpListener::bind(address).map(drop),
+        ControlAddress::Tcp(address) => bound_socket(*address).map(drop),
         ControlAddress::Unix(path) => check_parent(path).and_then(|()| {
             let is_in_use = has_socket(path)? && socket_file::is_listened_on(path);
             if is_in_use { Err(io::ErrorKind::AddrInUse.into()) } else { Ok(()) }
@@ -154,7 +155,7 @@ fn listen_tcp(address: SocketAddr, is_upgrade: bool) -> io::Result<ControlListen
     // bind. A normal start sets the option only after its bind: so it fails if the address is in
     // use, but a later upgrade can bind.
     socket.set_reuseport(is_upgrade)?;
-    socket.bind(address)?;
+    bind(&(&socket).into(), address)?;
     socket.set_reuseport(true)?;
     socket.listen(BACKLOG.into()).map(ControlListener::Tcp)
 }

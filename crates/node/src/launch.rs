@@ -166,6 +166,7 @@ impl Launch {
         let mut warnings = capacity::warnings(&config);
         warnings.extend_from_slice(&cpus.warnings);
         warnings.extend(preflight::unused_socket_warnings(sockets, &config));
+        warnings.extend(preflight::address_warnings(&config));
         warnings.extend(full_disk_warning(&config.state_dir));
         warnings.into_iter().map(Notice::Warning).for_each(&mut notify);
         let resources = Resources::choose(&config, cpus, arti, io)?;

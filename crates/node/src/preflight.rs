@@ -19,7 +19,7 @@ pub(crate) mod admin_sockets;
 #[cfg(not(feature = "admin"))]
 #[path = "preflight/no_admin_sockets.rs"]
 pub(crate) mod admin_sockets;
-mod route;
+mod network;
 pub mod state_files;
 
 use std::collections::HashMap;
@@ -46,7 +46,7 @@ use rustbalance_vault::config::Unlock;
 use rustbalance_vault::unlock::{Found, KeySource, Unlocker, is_in_memory, opener};
 use rustbalance_vault::{KeyError, Protection, memory};
 
-pub use self::route::route_warning;
+pub use self::network::{address_warnings, missing_protocols, proxy_result, route_warning};
 use crate::control_socket;
 use crate::error::{Cause, Error, ErrorKind};
 use crate::preflight::state_files::{FileProblems, full_disk_warning, is_disk_full};
@@ -136,7 +136,7 @@ fn address_problem(
     let lasts = match source.map(io::Error::kind) {
         Some(PermissionDenied | ReadOnlyFilesystem) => start_kind.lack_lasts(),
         None | Some(InvalidInput | NotADirectory | Other | Unsupported) => Lasts::Always,
-        // An address may become free or be assigned, and another unit may make a directory.
+        // An address may become free, and another unit may make a directory.
         Some(_) => Lasts::ForNow,
     };
     StartProblem { what, text: error.to_string(), lasts }

@@ -21,14 +21,13 @@ use rustbalance_link::group::SpawnKind;
 use rustbalance_link::trusted_time::{self, ClockError};
 use rustbalance_onion::service::clients::auth_lines;
 use rustbalance_onion::status::{KeysStatus, LiveDescriptor, PublisherStatus};
-use rustbalance_runtime::{CoreHandle, LookUpCounts, net};
+use rustbalance_runtime::{CoreHandle, LookUpCounts, net, open_files};
 use rustbalance_status::hsdirs::HeldState;
 use rustbalance_status::{
     ClientsStatus, ClusterStatus, ConsensusStatus, CoreStatus, DescriptorStatus, DiskStatus,
-    FullStatus, KeysState, LookUpsStatus, NetworkStatus, ServiceState, ServiceStatus,
-    ServingStatus, VaultStatus, VerificationStatus,
+    FullStatus, KeysState, LookUpsStatus, NetworkStatus, OpenFilesStatus, ServiceState,
+    ServiceStatus, ServingStatus, VaultStatus, VerificationStatus,
 };
-use rustbalance_tor::network::unreachable;
 use rustbalance_tor::stack::ConsensusTimes;
 use rustbalance_tor::stack::native;
 use rustbalance_types::clock::{self, rfc3339};
@@ -60,6 +59,7 @@ pub(crate) fn full_status(components: &Components) -> FullStatus {
     status.memory = components.memory.status();
     status.sockets_bytes = components.memory.sockets_bytes();
     status.disk = disk_status(&registry.common().state_dir);
+    status.open_files = Some(open_files_status());
     status.look_ups = dns_look_up_status();
     status.daemons = components.daemons.status();
     status.listens = components.listeners.all().iter().map(|listener| listener.status()).collect();
@@ -128,6 +128,15 @@ fn disk_status(state_dir: &Path) -> Option<DiskStatus> {
     Some(disk)
 }
 
+fn open_files_status() -> OpenFilesStatus {
+    let files = open_files::read();
+    let mut status = OpenFilesStatus::default();
+    status.limit = files.limit;
+    status.refused_total = files.refused_total;
+    status.refusing = files.is_refusing;
+    status
+}
+
 /// Returns the skew by the relays' handshakes, which is known before any publisher has a directory.
 fn early_clock_skew_ms() -> Option<i64> {
     match trusted_time::clock_error()? {
@@ -142,14 +151,13 @@ fn network_status(cores: &Cores, bootstrap: &Bootstrap, stacks: &Stacks) -> Netw
     let (bytes_in_total, bytes_out_total) = cores.group.link_bytes();
     let (trouble, next_try) = match bootstrap.trouble() {
         Some((trouble, next_try)) => (Some(trouble), Some(next_try)),
-        None => {
-            let no_relay =
-                unreachable(attempts.failures).filter(|_| cores.group.links().is_empty());
-            (no_relay.or_else(|| serving::stack_trouble(stacks)), None)
-        }
+        None => (serving::no_relay(cores).or_else(|| serving::stack_trouble(stacks)), None),
     };
     let mut status = NetworkStatus::default();
-    status.trouble = trouble;
+    let missing = bootstrap.missing_protocols();
+    let required = missing.as_ref().filter(|missing| missing.required_at.is_some());
+    status.trouble = required.map(ToString::to_string).or(trouble);
+    status.missing_protocols = missing.map(|missing| missing.names);
     status.next_try_at = next_try.map(rfc3339);
     status.connected_total = attempts.connected_total;
     status.failed_total = attempts.failed_total;

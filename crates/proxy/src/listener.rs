@@ -158,7 +158,7 @@ impl ClientListener {
     /// in the configuration. `occupied` says what to do if a process already listens there.
     ///
     /// # Errors
-    /// When the address is not this machine's, or another program uses it.
+    /// When this user may not bind the address, or another program uses it.
     pub fn prepare(
         config: ListenConfig,
         number: u16,
@@ -362,6 +362,9 @@ impl ClientListener {
     /// Serve a connection to its end, on the calling core.
     pub(crate) async fn serve(self: Arc<ClientListener>, fd: OwnedFd, guard: StreamGuard) {
         reset_on_close(fd.as_fd());
+        let Ok(fd) = runtime::open_files::for_client(Ok(fd)) else {
+            return self.counters.note_stream_refused();
+        };
         let Ok(socket) = KernelSocket::adopt(fd) else { return };
         let header = match self.read_proxy_header(&socket).await {
             Ok(header) => header,

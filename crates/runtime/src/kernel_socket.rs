@@ -22,6 +22,7 @@ use nix::sys::socket::{self, MsgFlags};
 use socket2::{Domain, SockAddr, SockRef, Type};
 
 use crate::limits::SPLICED_UNSENT_BYTES_MAX;
+use crate::open_files;
 use crate::ring::{Interest, Watched};
 use crate::unsent::limit_unsent;
 
@@ -59,7 +60,8 @@ impl KernelSocket {
     /// queue is full; `ECONNREFUSED` if the socket has connected to itself (TCP simultaneous open).
     pub async fn connect(peer: SockAddr) -> io::Result<KernelSocket> {
         let domain = Domain::from(i32::from(peer.family()));
-        let socket = socket2::Socket::new(domain, Type::STREAM.nonblocking(), None)?;
+        let socket = socket2::Socket::new(domain, Type::STREAM.nonblocking(), None);
+        let socket = open_files::for_client(socket)?;
         if !peer.is_unix() {
             // The callers batch their writes, so Nagle's algorithm would only add delay.
             socket.set_tcp_nodelay(true)?;
@@ -242,9 +244,12 @@ impl Pipe {
     /// (`fs.pipe-user-pages-soft`), the pipe keeps the kernel's default.
     ///
     /// # Errors
-    /// When there is no descriptor left.
+    /// When no descriptor is left outside the reserve.
     pub fn new(bytes: usize) -> io::Result<Pipe> {
         let (read, write) = nix::unistd::pipe2(OFlag::O_CLOEXEC | OFlag::O_NONBLOCK)?;
+        if open_files::is_reserved(write.as_fd()) {
+            return Err(nix::Error::EMFILE.into());
+        }
         let requested = i32::try_from(bytes).unwrap_or(i32::MAX);
         let size = match fcntl(&write, FcntlArg::F_SETPIPE_SZ(requested)) {
             Ok(size) => size,

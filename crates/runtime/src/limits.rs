@@ -91,6 +91,15 @@ pub(crate) const RECEIVE_BUFFER_REVIEW_MS: u64 = 50;
 /// from a backend 2 ms away can carry 32 MB/s, several times what a circuit does.
 pub(crate) const BACKEND_RECEIVE_BUFFER_BYTES_MIN: usize = 128 * 1024;
 
+/// The limit of open files, divided by this, is the number of descriptors that no client gets.
+pub(crate) const FILES_RESERVED_DIVISOR: u64 = 4;
+
+/// The most descriptors that no client gets.
+pub(crate) const FILES_RESERVED_MAX: u64 = 512;
+
+/// For this long after a client's socket was refused, the status says that descriptors are short.
+pub(crate) const FILES_SHORT_SECONDS: u64 = 60;
+
 /// The most file descriptors that one estimate of the sockets' memory reads.
 pub(crate) const SOCKET_SAMPLE_MAX: u32 = 512;
 

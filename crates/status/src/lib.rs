@@ -7,6 +7,7 @@
 //! | module | has |
 //! |---|---|
 //! | [`view`], [`questions`] | the words in which `status`, `top` and the dashboard show it |
+//! | [`warnings`] | what needs the operator although no service has failed |
 //! | [`failures`] | the sums of the clients that were not served |
 //! | [`hsdirs`] | the reports on single HSDirs |
 //!
@@ -40,6 +41,7 @@ mod serving;
 #[cfg(feature = "testing")]
 pub mod testing;
 pub mod view;
+pub mod warnings;
 
 pub use self::bottleneck::{Bottleneck, BottleneckStatus};
 pub use self::capacity::{CapacityLimit, CapacityStatus};
@@ -51,7 +53,7 @@ pub use self::keys::{KeyOnDisk, KeysKind, KeysState, Protection, VaultStatus};
 pub use self::network::{ConsensusStatus, LinkStatus, NetworkStatus};
 pub use self::process::{
     ChosenBy, CoreStatus, DaemonStatus, DiskStatus, EventStatus, FullStatus, LookUpsStatus,
-    MemoryStatus, RecentStatus, TurboStatus,
+    MemoryStatus, OpenFilesStatus, RecentStatus, TurboStatus,
 };
 pub use self::proxy::{
     AnswersStatus, BackendState, BackendStatus, CircuitsStatus, CutsStatus, ListenStatus,

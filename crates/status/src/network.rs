@@ -30,6 +30,8 @@ pub struct NetworkStatus {
     /// BEGINs that the native engine has refused because their circuit had reached its limit of
     /// streams.
     pub begins_refused_total: u64,
+    /// The subprotocols that the consensus recommends or requires, and that this version lacks.
+    pub missing_protocols: Option<String>,
 }
 
 /// One link to a relay.

@@ -95,6 +95,8 @@ pub struct FullStatus {
     /// Clients that left while their answers waited for a link, or that an overloaded link turned
     /// away, since the process began.
     pub answers_abandoned_total: u64,
+    /// The limit of open files.
+    pub open_files: Option<OpenFilesStatus>,
 }
 
 impl FullStatus {
@@ -102,6 +104,18 @@ impl FullStatus {
     pub fn is_ready(&self) -> bool {
         self.ready
     }
+}
+
+/// The limit of open files, and its effect on clients.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct OpenFilesStatus {
+    /// The soft limit of the process.
+    pub limit: u64,
+    /// Clients' sockets that were refused at the limit.
+    pub refused_total: u64,
+    /// Whether one was refused in the last minute.
+    pub refusing: bool,
 }
 
 /// The target number of in-process instances and the progress towards it, as `rustbalance turbo`

@@ -23,7 +23,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use arti_client::TorClientConfig;
-use rustbalance_link::ReachableAddrs;
+use rustbalance_link::{OutboundProxy, ProxyScheme, ReachableAddrs};
 use rustbalance_types::{permissions, trusted_group};
 use tor_basic_utils::ByteQty;
 use tor_chanmgr::{ChannelConfig, ChannelConfigBuilder, ProxyProtocol};
@@ -101,8 +101,10 @@ pub struct ArtiSettings {
     config: TorClientConfig,
     /// Network parameters that override those of the consensus.
     pub(crate) override_net_params: NetParams<i32>,
-    /// The padding and the outbound proxy for links to relays (`channel`).
+    /// The settings of links to relays (`channel`), without the proxy.
     pub(crate) channel: ChannelConfig,
+    /// `channel.outbound_proxy`. The links use it without arti.
+    pub(crate) proxy: Option<OutboundProxy>,
     /// Whether circuits may end at private addresses (`address_filter.allow_local_addrs`).
     pub(crate) allows_local_addrs: bool,
     /// The addresses at which relays are dialled (`path_rules.reachable_addrs`).
@@ -168,12 +170,7 @@ impl ArtiSettings {
 
     /// Returns [`Self::reachable`] and the proxy, in the form in which links check them.
     pub fn reachable_addrs(&self) -> ReachableAddrs {
-        let proxy = self.channel.outbound_proxy().and_then(|proxy| match proxy {
-            ProxyProtocol::Socks { addr, .. } | ProxyProtocol::HttpConnect { addr, .. } => {
-                Some(*addr)
-            }
-            _ => None,
-        });
+        let proxy = self.proxy.clone();
         let patterns = self.reachable().to_vec();
         let allows =
             move |relay: &_| patterns.iter().any(|allowed| allowed.matches_sockaddr(relay));
@@ -387,10 +384,7 @@ fn resolve(
     let (memory, memory_is_set) = queue_memory(table).map_err(|error| vec![error])?;
     let directory = config.dir_mgr_config().map_err(|error| refused(report(&error)))?;
     let override_net_params = directory.override_net_params;
-    let channel = value_at(table, "channel").cloned().map(toml::Value::try_into).transpose();
-    let channel: Option<ChannelConfigBuilder> =
-        channel.map_err(|error: toml::de::Error| refused(error.message().to_owned()))?;
-    let channel = channel.unwrap_or_default().build().map_err(|error| refused(report(&error)))?;
+    let (channel, proxy) = channel_and_proxy(table).map_err(|error| vec![error])?;
     let allows_local_addrs = value_at(table, "address_filter.allow_local_addrs");
     let allows_local_addrs = allows_local_addrs.and_then(toml::Value::as_bool).unwrap_or(false);
     let memory_max = value_at(table, "system.memory.max").cloned();
@@ -400,6 +394,7 @@ fn resolve(
         config,
         override_net_params,
         channel,
+        proxy,
         allows_local_addrs,
         reachable,
         memory,
@@ -410,6 +405,33 @@ fn resolve(
         padding: padding.unwrap_or("normal").to_owned(),
         native: None,
     })
+}
+
+/// Returns arti's settings of `channel` without `outbound_proxy`, and that proxy.
+fn channel_and_proxy(
+    table: &toml::Table,
+) -> Result<(ChannelConfig, Option<OutboundProxy>), ArtiSettingsError> {
+    let read = |keys: toml::Table| {
+        let builder: Result<ChannelConfigBuilder, toml::de::Error> = keys.try_into();
+        let builder = builder.map_err(|error| refused_value(error.message().to_owned()))?;
+        builder.build().map_err(|error| refused_value(report(&error)))
+    };
+    let keys = value_at(table, "channel").and_then(toml::Value::as_table);
+    let mut keys = keys.cloned().unwrap_or_default();
+    let proxy = match read(keys.clone())?.outbound_proxy().cloned() {
+        None => None,
+        Some(ProxyProtocol::Socks { version, auth, addr }) => {
+            Some(OutboundProxy { address: addr, scheme: ProxyScheme::Socks(version, auth) })
+        }
+        Some(ProxyProtocol::HttpConnect { addr, credentials }) => {
+            let login = credentials
+                .map(|login| format!("{}:{}", login.username, login.password.unwrap_or_default()));
+            Some(OutboundProxy { address: addr, scheme: ProxyScheme::Http(login) })
+        }
+        Some(_) => return Err(refused_value("outbound_proxy has an unknown scheme".to_owned())),
+    };
+    keys.remove("outbound_proxy");
+    Ok((read(keys)?, proxy))
 }
 
 /// Returns the quota of `system.memory`, and whether the user has set it. The default is C tor's

@@ -18,7 +18,7 @@
 
 mod cache;
 mod completed_directory;
-mod database;
+pub(crate) mod database;
 mod guard_blame;
 
 use std::future::poll_fn;

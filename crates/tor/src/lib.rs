@@ -28,7 +28,7 @@ pub mod network;
 mod onion_client;
 mod partition;
 mod pool;
-mod protocols;
+pub mod protocols;
 mod quota;
 mod skew;
 pub mod stack;

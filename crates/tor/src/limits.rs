@@ -14,6 +14,9 @@ pub(crate) mod classes;
 pub(crate) mod guards;
 pub(crate) mod health;
 
+/// How many relays `doctor` asks the outbound proxy for. One of them may be down.
+pub(crate) const PROXY_TRIALS_MAX: usize = 3;
+
 /// The most links that a stack in single onion mode opens directly to rendezvous and introduction
 /// points. At the limit, the link that has been idle longest is closed. If none is idle, the client
 /// gets a three-hop circuit. The public network had 10,261 relays on 2026-04-18.

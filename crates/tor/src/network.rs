@@ -5,20 +5,22 @@
 //! [`crate::stack`] calls this module while it has no directory, and for the descriptor publisher
 //! while no link is open. DNS is never a cause, because links are opened to IP addresses.
 //!
-//! `check` and `doctor` make no connection, and call [`missing_route`] instead.
+//! `check` and `doctor` open no link. They call [`missing_route`], and `doctor` [`try_proxy`].
 
 use std::io::ErrorKind::{HostUnreachable, NetworkUnreachable};
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::time::{Duration, Instant};
 
-use rustbalance_link::Failures;
+use rustbalance_link::stream::check_proxy;
 use rustbalance_link::trusted_time::ClockError;
+use rustbalance_link::{Failures, ProxyFailure};
+use rustbalance_runtime::open_files;
 use tor_chanmgr::ConnBlockage;
 use tor_dirmgr::DirBlockage;
 use tor_linkspec::HasAddrs as _;
 
 use crate::config::ArtiSettings;
-use crate::limits::{BOOTSTRAP_STALL_SECONDS, DIRECTORY_KBIT_MIN};
+use crate::limits::{BOOTSTRAP_STALL_SECONDS, DIRECTORY_KBIT_MIN, PROXY_TRIALS_MAX};
 
 /// The warning comes before the setting, since a tunnel that is down looks like a machine that has
 /// only IPv6.
@@ -92,8 +94,16 @@ impl StallWatch {
 /// Returns a message that explains why no relay can be reached, based on the most frequent kind of
 /// failure. Returns `None` if no connection has failed since the last one that succeeded.
 pub fn unreachable(failures: Failures) -> Option<String> {
-    let Failures { no_route, no_ipv4_route, refused, silent, forbidden, other } = failures;
+    let Failures { no_route, no_ipv4_route, refused, silent, forbidden, .. } = failures;
+    let no_descriptor = format!(
+        "no file descriptor is left; raise the limit of {} open files",
+        open_files::read().limit
+    );
+    let proxy = failures.proxy_failure.map(|failure| failure.to_string());
+    let other = failures.other_kind.map(|kind| format!("the cause is unknown ({kind})"));
     let causes = [
+        (failures.no_descriptor, no_descriptor.as_str()),
+        (failures.proxy, proxy.as_deref().unwrap_or_default()),
         (no_ipv4_route, NO_IPV4_ROUTE),
         (no_route, "this machine has no route to them; check that its network is up (ip route)"),
         (
@@ -111,7 +121,7 @@ pub fn unreachable(failures: Failures) -> Option<String> {
             "nothing answers, as behind a firewall that drops packets, or where the network is \
              down; allow outgoing TCP to any address and port",
         ),
-        (other, "the connection cannot be made; the log says more at level debug"),
+        (failures.other, other.as_deref().unwrap_or_default()),
     ];
     // On a tie the earlier entry wins: its cause is nearer to this machine, and so more certain.
     let highest_count =
@@ -120,13 +130,36 @@ pub fn unreachable(failures: Failures) -> Option<String> {
     Some(format!("no Tor relay can be reached: {cause}"))
 }
 
+/// Asks the outbound proxy, if there is one, for a connection to a relay that is known without a
+/// directory. Sends nothing to the relay. Returns the address of a proxy that works. Blocks.
+pub fn try_proxy(
+    settings: &ArtiSettings,
+    source: Option<Ipv4Addr>,
+) -> Option<Result<SocketAddr, ProxyFailure>> {
+    let proxy = settings.proxy.as_ref()?;
+    let mut failure = None;
+    for relay in fallback_addresses(settings).into_iter().take(PROXY_TRIALS_MAX) {
+        match check_proxy(proxy, relay, source) {
+            Ok(()) => return Some(Ok(proxy.address)),
+            Err(fault) => failure = Some(Err(ProxyFailure { address: proxy.address, fault })),
+        }
+    }
+    failure
+}
+
+/// Returns the allowed addresses of the relays that are known without a directory.
+fn fallback_addresses(settings: &ArtiSettings) -> Vec<SocketAddr> {
+    let Ok(directory) = settings.config().dir_mgr_config() else { return Vec::new() };
+    let reachable = settings.reachable_addrs();
+    let relays = directory.network.fallback_caches().iter().flat_map(|cache| cache.addrs());
+    relays.filter(|relay| (reachable.allows)(relay)).collect()
+}
+
 /// Returns a message if links need a route for IPv4, and the kernel has none to any of the relays
 /// that are known without a directory. `source` is the links' source address. Sends no packet.
 pub fn missing_route(settings: &ArtiSettings, source: Option<Ipv4Addr>) -> Option<String> {
-    let reachable = Some(settings.reachable_addrs()).filter(|addrs| addrs.needs_ipv4_route())?;
-    let network = settings.config().dir_mgr_config().ok()?.network;
-    let relays = network.fallback_caches().iter().flat_map(|cache| cache.addrs());
-    let relays: Vec<SocketAddr> = relays.filter(|relay| (reachable.allows)(relay)).collect();
+    let needs_route = settings.reachable_addrs().needs_ipv4_route();
+    let relays = needs_route.then(|| fallback_addresses(settings))?;
     let socket = UdpSocket::bind((source.unwrap_or(Ipv4Addr::UNSPECIFIED), 0)).ok()?;
     // Connecting a datagram socket only looks the route up.
     let lacks_route = |relay: &&SocketAddr| {
@@ -169,8 +202,8 @@ pub(crate) fn why_no_directory(failures: Failures, reported: &DirectoryReport) -
                  process an address of its own, or wait an hour"
             }
             (Some(StallCause::NoDocument), _) | (None, Some(_)) => &format!(
-                "none of them sends a directory that can be used now; check this machine's clock, \
-                 that its line has {DIRECTORY_KBIT_MIN} kbit/s, and that RustBalance is up to date"
+                "none of them sends a directory that can be used now; the cause is unknown: the \
+                 line may have less than {DIRECTORY_KBIT_MIN} kbit/s, or RustBalance may be too old"
             ),
             (None, None) => return None,
         },
@@ -202,7 +235,9 @@ mod tests {
         expect_advice(Failures { no_route: 2, refused: 3, ..none }, "refused");
         expect_advice(Failures { silent: 5, refused: 3, ..none }, "nothing answers");
         expect_advice(Failures { forbidden: 1, refused: 1, ..none }, "forbids");
-        expect_advice(Failures { other: 1, ..none }, "log");
+        expect_advice(Failures { no_descriptor: 1, ..none }, "open files");
+        let other_kind = Some(std::io::ErrorKind::OutOfMemory);
+        expect_advice(Failures { other: 1, other_kind, ..none }, "unknown (out of memory)");
     }
 
     #[test]
@@ -254,7 +289,7 @@ mod tests {
             let stall = watch.cause(dials, refused_at, after(75));
             let reported = DirectoryReport { stall, ..DirectoryReport::default() };
             let text = why_no_directory(Failures::default(), &reported).expect("a cause");
-            assert!(text.contains(word), "{text}");
+            assert!(text.contains(word) && !text.contains("clock"), "{text}");
         }
     }
 }

@@ -54,6 +54,7 @@ use crate::load::Load;
 use crate::partition::GuardPlan;
 use crate::partition::kept_guards::KeptGuards;
 pub use crate::pool::CircuitPool;
+use crate::protocols::MissingProtocols;
 use crate::quota::QueueQuota;
 use crate::skew::{Clocks, FastProof, Skews};
 use crate::turns::GuardShare;
@@ -244,9 +245,9 @@ impl TorStack {
     }
 
     /// Resolves when a consensus requires a subprotocol that this program lacks; the process must
-    /// then exit. Warns of missing recommended subprotocols.
-    pub async fn watch_protocols(&self) -> StackError {
-        protocols::watch(self.directory.as_ref()).await
+    /// then exit. Until then, `report` is told which recommended subprotocols it lacks.
+    pub async fn watch_protocols(&self, report: impl Fn(Option<MissingProtocols>)) -> StackError {
+        protocols::watch(self.directory.as_ref(), report).await
     }
 
     /// Returns a message that explains why there is no link to any relay; `None` if one is open or

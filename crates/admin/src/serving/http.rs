@@ -40,6 +40,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use rustbalance_runtime::listen;
 use rustbalance_types::socket_file::{self, SocketFile};
 use tokio::net::{TcpListener, UnixListener};
 
@@ -50,13 +51,16 @@ use self::token::{Token, TokenError};
 use crate::Administered;
 use crate::limits;
 
+/// The `listen` backlog.
+const BACKLOG: i32 = 8 * limits::HTTP_CONNECTIONS_MAX as i32;
+
 /// Why the HTTP server cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum HttpError {
     /// The address cannot be bound.
     #[error(
-        "the dashboard cannot listen at {address}: {source}; free the address, or change \
-         [admin] listen"
+        "the dashboard cannot listen at {address}: {source}; {}, or change [admin] listen",
+        listen::advice(.source)
     )]
     Listen {
         /// The address.
@@ -84,8 +88,7 @@ pub enum HttpError {
 /// # Errors
 /// [`HttpError::Listen`].
 pub fn check(address: SocketAddr) -> Result<(), HttpError> {
-    let listener = std::net::TcpListener::bind(address);
-    listener.map(drop).map_err(|source| HttpError::Listen { address, source })
+    listen::bound_socket(address).map(drop).map_err(|source| HttpError::Listen { address, source })
 }
 
 /// Answer requests until the future is dropped, which closes every connection.
@@ -110,7 +113,9 @@ pub async fn serve(
     drain_begun: impl Future<Output = ()>,
 ) -> Result<(), HttpError> {
     let failed = |source| HttpError::Listen { address, source };
-    let listener = TcpListener::bind(address).await.map_err(failed)?;
+    let bound = listen::bound_socket(address).map_err(failed)?;
+    let listener = bound.listen(BACKLOG).and_then(|()| TcpListener::from_std(bound.into()));
+    let listener = listener.map_err(failed)?;
     // The system chooses the port where a test asks for port 0.
     let address = listener.local_addr().map_err(failed)?;
     let site = Site::new(address, state_dir, process)?;
@@ -139,8 +144,7 @@ fn listen_for_onion(path: &Path) -> Result<HttpListener, HttpError> {
         std::fs::remove_file(path).map_err(failed)?;
     }
     let (socket, file) = SocketFile::bind(path).map_err(failed)?;
-    let backlog = i32::try_from(limits::HTTP_CONNECTIONS_MAX).unwrap_or(i32::MAX);
-    let listener = socket.listen(backlog).and_then(|()| socket.set_nonblocking(true));
+    let listener = socket.listen(BACKLOG).and_then(|()| socket.set_nonblocking(true));
     let listener = listener.and_then(|()| UnixListener::from_std(socket.into()));
     Ok(HttpListener::File { listener: listener.map_err(failed)?, _file: file })
 }

@@ -48,7 +48,6 @@ impl LinkStream {
         Ok(LinkStream {
             socket: LinkSocket::Ring(Socket::adopt(socket)?),
             record: current_group().map(|group| group.record_link(peer, is_direct)),
-            awaits_proxy_request: false,
         })
     }
 
@@ -62,7 +61,7 @@ impl LinkStream {
             Some(_) => LinkSocket::Ring(Socket::adopt(socket.into())?),
             None => LinkSocket::Tokio(TcpStream::from_std(socket.into())?, Vec::new()),
         };
-        Ok(LinkStream { socket, record: None, awaits_proxy_request: false })
+        Ok(LinkStream { socket, record: None })
     }
 
     /// Returns the socket, which the caller may replace. Fails for a link of the control core.

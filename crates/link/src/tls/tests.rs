@@ -19,11 +19,12 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ServerConfig, ServerConnection, SupportedCipherSuite};
 use tor_bytes::Reader;
+use tor_rtcompat::TlsProvider;
 use tor_rtcompat::tls::{RustlsProvider, TlsConnector};
-use tor_rtcompat::{NetStreamProvider as _, TlsProvider};
 
 use super::{Plaintext, RecordLayer, SealedBytes, TlsSession, client_config, connect};
 use crate::CoreRuntime;
+use crate::stream::LinkStream;
 
 /// The suites of TLS 1.3, and one of TLS 1.2.
 pub(crate) const SUITES: [SupportedCipherSuite; 4] = [
@@ -199,7 +200,7 @@ async fn client_hello(
 ) -> Result<Vec<Vec<u8>>, Box<dyn std::error::Error>> {
     const KEY_SHARE: &[u8] = &[0, 51];
     let listener = std::net::TcpListener::bind("127.0.0.1:0")?;
-    let stream = CoreRuntime.connect(&listener.local_addr()?, &Default::default()).await?;
+    let stream = LinkStream::connect(listener.local_addr()?).await?;
     let (mut relay, _) = listener.accept()?;
     relay.shutdown(std::net::Shutdown::Write)?;
     assert!(connector.negotiate_unvalidated(stream, "relay.example").await.is_err());

@@ -18,6 +18,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
+use rustbalance_link::trusted_time::{ClockError, clock_error};
 use rustbalance_onion::service::permit::Reason;
 use rustbalance_onion::status::PublisherStatus;
 use rustbalance_policy::serving::{FaultScope, ServingFault, ServingState};
@@ -78,7 +79,8 @@ pub fn check(
     }
     faults.extend(guard_fault(service, stacks));
     faults.extend(publishing_fault(service));
-    faults.extend(stacks.consensus_times().and_then(|times| consensus_fault(times, clock::wall())));
+    let consensus = stacks.consensus_times();
+    faults.extend(consensus.and_then(|times| consensus_fault(times, clock::wall(), clock_error())));
     faults.extend(ports.iter().filter_map(|(port, state)| port_fault(service, *port, *state)));
     if overload.is_short() {
         let cause = "memory is short, so new clients are refused: raise memory_max";
@@ -101,8 +103,12 @@ fn fault(step: ServingStep, scope: FaultScope, cause: impl Into<String>) -> Serv
 }
 
 /// Returns the fault of an expired consensus. It only changes the report: publishing goes on, since
-/// clients may have no newer consensus either.
-fn consensus_fault(times: ConsensusTimes, now: SystemTime) -> Option<ServingFault> {
+/// clients may have no newer consensus either. `skew` is the error of our clock that relays report.
+fn consensus_fault(
+    times: ConsensusTimes,
+    now: SystemTime,
+    skew: Option<ClockError>,
+) -> Option<ServingFault> {
     if now < times.valid_until + Duration::from_secs(CONSENSUS_GRACE_SECONDS) {
         return None;
     }
@@ -112,7 +118,12 @@ fn consensus_fault(times: ConsensusTimes, now: SystemTime) -> Option<ServingFaul
         (FaultScope::All, "clients look for the descriptor of a later time period")
     };
     let expiry = clock::rfc3339(times.valid_until);
-    let advice = "check the clock, and that RustBalance is up to date";
+    let advice = match skew {
+        Some(ClockError::Fast(by)) if now < times.valid_until + by => {
+            format!("relays report that this machine's clock is {} s fast; set it", by.as_secs())
+        }
+        _ => "the cause is unknown; check the network, and that RustBalance is up to date".into(),
+    };
     let cause = format!("the consensus expired at {expiry}, and {effect}: {advice}");
     Some(fault(ServingStep::Directory, scope, cause))
 }
@@ -201,16 +212,21 @@ fn port_fault(
 
 #[cfg(test)]
 mod tests {
-    use super::{ConsensusTimes, Duration, FaultScope, SystemTime, consensus_fault};
+    use super::{ClockError, ConsensusTimes, Duration, FaultScope, SystemTime, consensus_fault};
 
     #[test]
     fn an_expired_consensus_degrades_until_the_period_turns_and_then_stops_all() {
         let hour = |hours: u64| SystemTime::UNIX_EPOCH + Duration::from_secs(3600 * hours);
         let times =
             ConsensusTimes { valid_after: hour(20), valid_until: hour(23), periods_end: hour(36) };
-        let scopes =
-            [22, 24, 35, 36].map(|now| consensus_fault(times, hour(now)).map(|fault| fault.scope));
+        let scopes = [22, 24, 35, 36]
+            .map(|now| consensus_fault(times, hour(now), None).map(|fault| fault.scope));
         let partial = Some(FaultScope::Partial);
         assert_eq!(scopes, [None, partial, partial, Some(FaultScope::All)]);
+        let blames_clock = |fast_seconds: Option<u64>| {
+            let skew = fast_seconds.map(|by| ClockError::Fast(Duration::from_secs(by)));
+            consensus_fault(times, hour(24), skew).expect("it has expired").cause.contains("clock")
+        };
+        assert_eq!([None, Some(2), Some(7200)].map(blames_clock), [false, false, true]);
     }
 }

@@ -27,7 +27,7 @@ use rustbalance_vault::unlock::Found;
 use super::wanted_services::wanted_services;
 use crate::error::{Cause, Error, ErrorKind};
 use crate::notice::Notice;
-use crate::preflight::{existing_keys, unused_socket_warnings};
+use crate::preflight::{address_warnings, existing_keys, unused_socket_warnings};
 use crate::wiring::Components;
 
 /// The changes that [`crate::Running::reconfigure`] has begun, by service name.
@@ -72,7 +72,8 @@ impl Components {
         // change.
         notices.into_iter().for_each(&mut notify);
         let changes = result?;
-        for warning in unused_socket_warnings(self.listeners.sockets(), config) {
+        let unused_sockets = unused_socket_warnings(self.listeners.sockets(), config);
+        for warning in unused_sockets.into_iter().chain(address_warnings(config)) {
             notify(Notice::Warning(warning));
         }
         let served = self.registry.configured();

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::SystemTime;
 
 use rustbalance_tor::limits::NETWORK_RETRY_SECONDS;
+use rustbalance_tor::protocols::MissingProtocols;
 use rustbalance_tor::stack::BootstrapProgress;
 use rustbalance_types::sync::Mutex;
 use tokio::sync::watch;
@@ -18,12 +19,19 @@ pub(crate) struct Bootstrap {
     download_percent: AtomicU8,
     /// Why the directory download is failing, and the time of the next attempt.
     trouble: Mutex<Option<(String, SystemTime)>>,
+    /// The subprotocols that the consensus asks for, and that this program lacks.
+    missing_protocols: Mutex<Option<MissingProtocols>>,
 }
 
 impl Default for Bootstrap {
     fn default() -> Bootstrap {
         let waiting_for = watch::channel(Some("waiting for the Tor directory".to_owned())).0;
-        Bootstrap { waiting_for, download_percent: AtomicU8::new(0), trouble: Mutex::default() }
+        Bootstrap {
+            waiting_for,
+            download_percent: AtomicU8::new(0),
+            trouble: Mutex::default(),
+            missing_protocols: Mutex::default(),
+        }
     }
 }
 
@@ -45,6 +53,19 @@ impl Bootstrap {
             *before = Some(text);
             changed
         });
+    }
+
+    /// Record which subprotocols this program lacks, and warn when they change.
+    pub(crate) fn note_protocols(&self, missing: Option<MissingProtocols>) {
+        let before = std::mem::replace(&mut *self.missing_protocols.lock(), missing.clone());
+        if let Some(missing) = missing.filter(|missing| before.as_ref() != Some(missing)) {
+            tracing::warn!("{missing}");
+        }
+    }
+
+    /// Returns the subprotocols that the consensus asks for, and that this program lacks.
+    pub(crate) fn missing_protocols(&self) -> Option<MissingProtocols> {
+        self.missing_protocols.lock().clone()
     }
 
     /// Record that the directory has arrived.

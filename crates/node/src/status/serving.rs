@@ -5,7 +5,9 @@
 use std::cmp::Reverse;
 
 use rustbalance_status::{FullStatus, ServingLevel, ServingStatus, ServingStep};
+use rustbalance_tor::network::unreachable;
 
+use crate::cores::Cores;
 use crate::health::serving;
 use crate::network::stacks::Stacks;
 use crate::services::registry::ServiceShared;
@@ -17,10 +19,14 @@ pub(super) fn of_service(components: &Components, service: &ServiceShared) -> Se
     let Components { stacks, memory, .. } = components;
     let command = *components.command.borrow();
     let mut answer = serving::check(service, &**stacks, &memory.overload, command).status();
-    // For these two steps, the bootstrap and the cluster can give a more exact cause.
+    // For these steps, the bootstrap, the cluster and the links can give a more exact cause.
+    let failures = components.cores.group.attempts().failures;
     let better_cause = match answer.step {
         Some(ServingStep::Directory) => components.bootstrap.waiting_for(),
         Some(ServingStep::Key) => components.cluster.key_advice(service),
+        Some(ServingStep::Guards) if failures.proxy + failures.no_descriptor > 0 => {
+            no_relay(&components.cores)
+        }
         _ => None,
     };
     answer.cause = better_cause.or(answer.cause);
@@ -33,6 +39,11 @@ pub(super) fn add_answers(status: &mut FullStatus, components: &Components) {
     status.stacks = (0..stacks.count()).map(|number| of_stack(stacks, number)).collect();
     status.serving = of_process(status, components);
     status.ready = status.serving.serves();
+}
+
+/// Returns why no link is open, if connections have failed.
+pub(super) fn no_relay(cores: &Cores) -> Option<String> {
+    unreachable(cores.group.attempts().failures).filter(|_| cores.group.links().is_empty())
 }
 
 /// Returns a message about the first Tor stack that reaches no guard.

@@ -5,8 +5,9 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use nix::unistd::AccessFlags;
+use rustbalance_runtime::listen;
 use rustbalance_types::socket_file::{self, SocketFile};
-use socket2::{Domain, SockAddr, Socket, Type};
+use socket2::{Domain, SockRef, Socket, Type};
 
 /// Binds a TCP socket with `SO_REUSEPORT`, so that all cores can share the address.
 pub(super) fn bind_tcp(address: SocketAddr) -> io::Result<Socket> {
@@ -34,7 +35,7 @@ fn bind_to(address: SocketAddr, reuse_port: bool) -> io::Result<Socket> {
     if address.is_ipv6() {
         socket.set_only_v6(true)?;
     }
-    socket.bind(&SockAddr::from(address))?;
+    listen::bind(&SockRef::from(&socket), address)?;
     Ok(socket)
 }
 

@@ -14,6 +14,7 @@ use super::RemoteQueue;
 use super::connect::{Connect, ConnectState};
 use super::remote::RemoteOperation;
 use super::socket::Socket;
+use crate::open_files;
 
 /// A connection attempt. Dropping the future cancels the attempt.
 #[derive(Debug)]
@@ -56,13 +57,14 @@ impl Drop for Connecting {
     }
 }
 
-/// Connect over TCP or to a unix socket, on the calling thread's ring.
+/// Connect to a backend over TCP or a unix socket, on the calling thread's ring.
 ///
 /// # Errors
 /// The errors of `socket(2)` and `connect(2)`; for a unix socket `EAGAIN` when the listener's queue
 /// is full.
 pub(crate) async fn connect(remote_queue: Arc<RemoteQueue>, peer: SockAddr) -> io::Result<Socket> {
-    let socket = socket2::Socket::new(Domain::from(i32::from(peer.family())), Type::STREAM, None)?;
+    let domain = Domain::from(i32::from(peer.family()));
+    let socket = open_files::for_client(socket2::Socket::new(domain, Type::STREAM, None))?;
     if peer.is_unix() {
         // A non-blocking connect to a unix socket succeeds or fails at once, so it needs no ring.
         // Through io_uring, a kernel thread would wait for room in the listener's queue without a

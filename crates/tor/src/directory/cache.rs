@@ -19,6 +19,7 @@ use data_encoding::HEXLOWER;
 use nix::fcntl::posix_fallocate;
 use nix::sys::statvfs::statvfs;
 use rustbalance_link::CoreRuntime;
+use rustbalance_runtime::open_files;
 use rustbalance_types::sync::Mutex;
 use tempfile::TempDir;
 use tor_dirmgr::{DirMgrConfig, DirMgrStore};
@@ -181,8 +182,12 @@ impl Cache {
 
     fn has_room(&self, relays: usize) -> io::Result<()> {
         let folder = self.config.cache_dir.as_path();
-        let file = tempfile::tempfile_in(if folder.exists() { folder } else { self.parent() })?;
-        Ok(posix_fallocate(file, 0, cache_bytes(relays))?)
+        match tempfile::tempfile_in(if folder.exists() { folder } else { self.parent() }) {
+            // This says nothing about the disk. A cache in memory could not be opened either, and
+            // its folder could not be removed.
+            Err(error) if open_files::is_lack(&error) => Ok(()),
+            file => Ok(posix_fallocate(file?, 0, cache_bytes(relays))?),
+        }
     }
 }
 
@@ -239,9 +244,32 @@ fn remove_temp_dirs(parent: &Path, has_ended: impl Fn(&str) -> bool) {
 
 #[cfg(test)]
 mod tests {
+    use nix::sys::resource::{Resource, getrlimit, setrlimit};
     use tor_dirmgr::Error;
 
-    use super::{cache_bytes, may_be_damage};
+    use super::{Cache, cache_bytes, may_be_damage};
+    use crate::ArtiSettings;
+
+    /// The limit holds for a whole process, so the test runs itself again.
+    #[test]
+    fn a_lack_of_descriptors_does_not_move_the_cache_into_memory() {
+        const STATE_DIR: &str = "RUSTBALANCE_TEST_STATE_DIR";
+        let Some(state_dir) = std::env::var_os(STATE_DIR) else {
+            let state_dir = tempfile::tempdir().expect("a temporary directory");
+            std::fs::create_dir(state_dir.path().join("arti")).expect("it is ours");
+            let mut again = std::process::Command::new(std::env::current_exe().expect("a file"));
+            again.arg("a_lack_of_descriptors_does_not").env(STATE_DIR, state_dir.path());
+            let output = again.output().expect("it starts");
+            let said = String::from_utf8_lossy(&output.stdout);
+            return assert!(said.contains("ok. 1 passed"), "{said}");
+        };
+        let settings = ArtiSettings::check(&toml::Table::new(), state_dir.as_ref(), None);
+        let config = settings.expect("the defaults are valid").config().dir_mgr_config();
+        let cache = Cache::permanent(config.expect("the defaults are complete"));
+        let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE).expect("there is a limit");
+        setrlimit(Resource::RLIMIT_NOFILE, 0, hard).expect("it can be lowered");
+        assert!(cache.is_writable(0));
+    }
 
     #[test]
     fn a_manager_that_cannot_run_is_no_reason_to_discard_the_cache() {

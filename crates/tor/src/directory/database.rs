@@ -118,6 +118,17 @@ pub(super) fn consensus_params(cache: &Path) -> Result<String, DatabaseError> {
     Ok(String::new())
 }
 
+/// Returns arti's record of the subprotocols that the newest consensus asks for: the start of that
+/// consensus in seconds since the epoch, and JSON. Writes nothing.
+pub(crate) fn protocol_statuses(cache: &Path) -> Option<(u64, String)> {
+    let flags = OpenFlags::SQLITE_OPEN_READ_ONLY;
+    let database = Connection::open_with_flags(cache.join(FILE_NAME), flags).ok()?;
+    let query = "SELECT CAST(strftime('%s', date) AS INTEGER), statuses FROM ProtocolStatus";
+    let (seconds, json): (i64, String) =
+        database.query_row(query, [], |row| row.try_into()).ok()?;
+    Some((seconds.try_into().ok()?, json))
+}
+
 /// Add the microdescriptors, the authorities' certificates and the newest usable consensus of the
 /// cache `from` to the cache `to`. arti verifies each document when it loads it.
 pub(super) fn copy(from: &Path, to: &Path) -> Result<(), DatabaseError> {

@@ -20,7 +20,7 @@ use crate::limits;
 
 /// Returns the settings that decide how links are opened, as text. A process hands its links to
 /// another only if both return the same text. Returns `None` if links go through a proxy: such
-/// links cannot be handed over, because the proxy's handshake is not recorded.
+/// links are not handed over, because their sockets do not show which relay they lead to.
 ///
 /// Both processes compare the text, so it cannot grow. The importing process checks every
 /// other property on the offered link itself: see [`handover::LinkTerms`].
@@ -28,7 +28,7 @@ pub fn link_settings(arti: &ArtiSettings, stacks: u16, sources: &[Ipv4Addr]) -> 
     let reachable: Vec<String> =
         arti.reachable.as_written().iter().map(ToString::to_string).collect();
     let sources: Vec<String> = sources.iter().map(ToString::to_string).collect();
-    arti.channel.outbound_proxy().is_none().then(|| {
+    arti.proxy.is_none().then(|| {
         format!(
             "version={} stacks={stacks} sources={} reachable={} single_onion={}",
             handover::VERSION,

@@ -55,8 +55,7 @@ enum DownloadError {
     #[error("{0}")]
     Unreachable(String),
     #[error(
-        "the relays have sent nothing usable for {} s; check the network, the clock and \
-         [arti.tor_network]",
+        "the relays have sent nothing usable for {} s, for an unknown reason",
         limits::LOCKED_CACHE_STALL_SECONDS_MAX
     )]
     Stalled,

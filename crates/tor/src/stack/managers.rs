@@ -51,6 +51,10 @@ impl Managers {
         let runtime = CoreRuntime;
         let config = settings.config();
         restrict_links(settings.reachable_addrs());
+        let proxy = settings.proxy.as_ref().filter(|_| number == 0);
+        if proxy.is_some_and(|proxy| !proxy.address.ip().is_loopback()) {
+            tracing::warn!("outbound_proxy is not on loopback: the way to it shows the guards");
+        }
         let params = NetParameters::from_map(&settings.override_net_params);
         let chanmgr = ChanMgr::new(
             runtime,

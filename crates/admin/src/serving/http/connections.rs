@@ -7,6 +7,7 @@
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io;
+use std::os::fd::AsFd as _;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -76,7 +77,11 @@ pub(super) async fn serve(listener: &HttpListener, routes: Router, open: &Arc<Op
     loop {
         let stream =
             next_connection(|| listener.accept(), "the dashboard's address", &repeats).await;
-        match open.register(clock::now(), &close_all) {
+        let is_reserved = runtime::open_files::is_reserved(match &stream {
+            Either::Left(stream) => stream.as_fd(),
+            Either::Right(stream) => stream.as_fd(),
+        });
+        match open.register(clock::now(), is_reserved, &close_all) {
             Some(guard) => {
                 runtime::spawn(serve_connection(stream, routes.clone(), guard));
             }
@@ -117,6 +122,8 @@ struct Connection {
     number: u64,
     /// When the connection became idle; `None` while a request runs.
     idle_since: Option<Instant>,
+    /// Whether its file descriptor is of the process's reserve.
+    is_reserved: bool,
     /// Cancelled to close the connection.
     close: CancellationToken,
 }
@@ -124,14 +131,19 @@ struct Connection {
 impl OpenConnections {
     /// Register a new connection, which closes when `close_all` is cancelled. If the list is full,
     /// the longest-idle connection is evicted. Returns `None` if it is full and none is idle.
+    /// The connections that take from the reserve of descriptors have a lower limit of their own.
     fn register(
         self: &Arc<OpenConnections>,
         now: Instant,
+        is_reserved: bool,
         close_all: &CancellationToken,
     ) -> Option<ConnectionGuard> {
         let mut connections = self.0.lock();
-        if connections.list.len() >= limits::HTTP_CONNECTIONS_MAX {
+        let reserved = connections.list.iter().filter(|open| open.is_reserved).count();
+        let is_short = is_reserved && reserved >= limits::HTTP_RESERVED_CONNECTIONS_MAX;
+        if is_short || connections.list.len() >= limits::HTTP_CONNECTIONS_MAX {
             let numbered = connections.list.iter().enumerate();
+            let numbered = numbered.filter(|(_, open)| open.is_reserved || !is_short);
             let idle = numbered.filter(|(_, open)| open.idle_since.is_some());
             let (index, _) = idle.min_by_key(|(_, open)| (open.idle_since, open.number))?;
             connections.list.swap_remove(index).close.cancel();
@@ -139,7 +151,8 @@ impl OpenConnections {
         let number = connections.next_number;
         let close = close_all.child_token();
         connections.next_number += 1;
-        connections.list.push(Connection { number, idle_since: Some(now), close: close.clone() });
+        let idle_since = Some(now);
+        connections.list.push(Connection { number, idle_since, is_reserved, close: close.clone() });
         Some(ConnectionGuard { number, close, open: Arc::clone(self) })
     }
 }
@@ -261,12 +274,20 @@ mod tests {
     use crate::limits;
 
     #[test]
+    fn few_connections_take_from_the_reserve_of_descriptors() {
+        let (open, end) = (Arc::new(OpenConnections::default()), CancellationToken::new());
+        let enter = |n| open.register(clock::now(), n > 0, &end).expect("one is idle");
+        let all = Vec::from_iter((0..limits::HTTP_RESERVED_CONNECTIONS_MAX + 2).map(enter));
+        assert!((0..all.len()).filter(|n| all[*n].close.is_cancelled()).eq([1]));
+    }
+
+    #[test]
     fn the_longest_idle_connection_makes_room_and_one_with_a_request_never() {
         let open = Arc::new(OpenConnections::default());
         let end = CancellationToken::new();
         let start = clock::now();
         let at = |n: usize| start + Duration::from_millis(n as u64);
-        let enter = |n| open.register(at(n), &end);
+        let enter = |n| open.register(at(n), false, &end);
         let connections: Vec<ConnectionGuard> =
             (0..limits::HTTP_CONNECTIONS_MAX).map(|n| enter(n).expect("there is room")).collect();
         connections[0].set_idle_since(None);

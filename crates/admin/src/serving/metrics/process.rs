@@ -44,6 +44,15 @@ pub(super) static FAMILIES: &[Family] = &[
         "Lines of the log that were lost because no process read them.",
         |status, out| out.add(&[], status.log_lines_lost_total),
     ),
+    gauge("open_files_limit", &[], "The limit of open files.", |status, out| {
+        out.add_if_known(&[], status.open_files.map(|files| files.limit));
+    }),
+    counter(
+        "open_files_refused",
+        &[],
+        "Clients' sockets that were refused at the limit of open files.",
+        |status, out| out.add_if_known(&[], status.open_files.map(|files| files.refused_total)),
+    ),
     gauge("turbo_enabled", &[], "Whether Turbo is on.", |status, out| {
         out.add_if_known(&[], turbo_if_present(&status.turbo_status).map(|turbo| turbo.enabled));
     }),
@@ -64,6 +73,12 @@ pub(super) static FAMILIES: &[Family] = &[
         &[],
         "Whether something keeps the process from the Tor network.",
         |status, out| out.add(&[], status.network.trouble.is_some()),
+    ),
+    gauge(
+        "protocols_missing",
+        &[],
+        "Whether the consensus recommends or requires a subprotocol that this version lacks.",
+        |status, out| out.add(&[], status.network.missing_protocols.is_some()),
     ),
     counter(
         "relay_connections",

@@ -68,6 +68,7 @@ fn full() -> Value {
     document["cores"] = json!([core(Value::Null), core(json!(0))]);
     document["started_at"] = json!("2026-01-01T00:00:01Z");
     document["clock_skew_ms"] = json!(1);
+    document["open_files"] = json!({ "limit": 1, "refused_total": 1, "refusing": true });
     document["consensus"] = json!({ "age_s": 4210 });
     document["disk"] = json!({ "path": "/state", "free_bytes": 1, "free_files": 1, "full": true });
     for field in ["held_bytes", "own_bytes", "shared_bytes", "files_bytes"] {

@@ -243,6 +243,7 @@ fn problems(status: &FullStatus) -> Vec<String> {
     let trouble = status.network.trouble.clone().filter(|_| !is_in_reason);
     let mut problems: Vec<String> = trouble.into_iter().collect();
     problems.extend(status.cluster.iter().flat_map(ClusterStatus::problems));
+    problems.extend(rustbalance_status::warnings::of_process(status));
     if status.memory.refusing {
         problems.push("memory is short: new clients are refused".to_owned());
     }

@@ -253,7 +253,7 @@ impl HandOverHandler {
         runtime::spawn(ration::lift_limit_later(Arc::clone(&self.process)));
         self.resumed.send_replace(());
         for error in listeners.rebind(&listeners.configs()) {
-            tracing::error!("{error}; free the address, and SIGHUP tries again");
+            tracing::error!("{error}; SIGHUP tries again");
         }
         tracing::warn!("the new process did not take over: this process continues");
     }

@@ -160,7 +160,7 @@ impl TakeOver {
                     clients::read_all(registry);
                     for error in listeners.rebind(&self.process.config.listens) {
                         // Not fatal: clients still come over Tor and through the other listeners.
-                        tracing::error!("{error}; free the address, and SIGHUP tries again");
+                        tracing::error!("{error}; SIGHUP tries again");
                     }
                 }
                 StartAction::TakeAbandonedPoints => {

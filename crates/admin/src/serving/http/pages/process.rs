@@ -68,6 +68,9 @@ pub(super) fn alarms(status: &FullStatus, now: SystemTime) -> Markup {
                 }
             }
         }
+        @for warning in rustbalance_status::warnings::of_process(status) {
+            p .notice.bad { b { "Warning: " } (truncate(&warning)) }
+        }
         @for service in with_key_alarm {
             p .notice.bad {
                 b { "Another process seems to have the key of " (service.name) ". " }
