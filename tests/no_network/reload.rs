@@ -85,6 +85,12 @@ fn the_status_shows_a_failed_reload_and_a_pending_restart_until_they_are_mended(
         assert!(failed["problem"].as_str().is_some_and(|text| text.contains(cause)), "{failed}");
         assert_eq!(failed["needs_restart"], status["needs_restart"]);
     }
+    for shown in
+        [run("status"), place.rustbalance(&["top", "--once", "--socket", "state/admin.sock"])]
+    {
+        let has_both = ["the reload at ", "restart or upgrade to apply drain_s"];
+        assert!(has_both.iter().all(|words| shown.out.contains(words)), "{shown:?}");
+    }
 
     // A new service gets its place in the configuration.
     let status = reload("", &["a", "b"], 0);

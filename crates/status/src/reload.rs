@@ -17,7 +17,7 @@ pub struct ReloadStatus {
 
 impl ReloadStatus {
     /// Returns a sentence for a failed reload, and one for a pending restart.
-    pub fn warnings(&self) -> Vec<String> {
+    pub(crate) fn warnings(&self) -> Vec<String> {
         let failure = self.failed_at.as_ref().map(|at| {
             let problem = self.problem.as_deref().unwrap_or("see the log");
             format!("the reload at {at} failed: {}", problem.replace(char::is_control, "?"))
