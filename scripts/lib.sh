@@ -14,7 +14,7 @@ readonly PACKAGES_OF_PEERS=(haproxy onionbalance age gdb libnginx-mod-stream fak
 # They look at scripts, and at examples for containers by schemas from PyPI.
 readonly PACKAGES_OF_CHECKS=(shellcheck python3-venv)
 readonly PACKAGES_TO_RELEASE=(binutils dpkg-dev jq)
-readonly PACKAGES_OF_BROWSER=(chromium nodejs npm)
+readonly PACKAGES_OF_BROWSER=(chromium firefox-esr nodejs npm)
 # prometheus: for promtool, and 100 MB large. nftables keeps nodes apart.
 readonly PACKAGES_OF_LONG_TESTS=(valgrind prometheus nftables qemu-system-x86 mmdebstrap e2fsprogs socat
     lintian jq)

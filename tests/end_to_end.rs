@@ -14,6 +14,8 @@ mod backends;
 mod bandwidth;
 #[path = "end_to_end/busy_site.rs"]
 mod busy_site;
+#[path = "end_to_end/charts.rs"]
+mod charts;
 #[path = "end_to_end/classic.rs"]
 mod classic;
 #[path = "end_to_end/clients.rs"]

@@ -3,14 +3,16 @@
 use std::io::{Read as _, Write as _};
 use std::process::Command;
 
+use nix::sys::signal::{Signal, kill};
 use rustbalance_lab::client::fresh_user;
 use rustbalance_lab::{Client, free_port, wait_until};
+use support::upgrading::{process, serving, take_over};
 
 use crate::losses::loses_no_request;
 use crate::service::{Service, Spec, echo, state_dir};
 
 /// What `rustbalance admin token --onion` prints: the address and the token.
-fn place(service: &Service) -> (String, String) {
+pub(crate) fn place(service: &Service) -> (String, String) {
     let config = state_dir(service).with_file_name("rustbalance.toml");
     let mut command = Command::new(env!("CARGO_BIN_EXE_rustbalance"));
     let output = command.args(["admin", "token", "--onion", "--config"]).arg(config).output();
@@ -21,7 +23,7 @@ fn place(service: &Service) -> (String, String) {
 }
 
 /// The answer to a request with the token.
-fn ask(client: &Client, onion: &str, token: &str) -> std::io::Result<String> {
+pub(crate) fn ask(client: &Client, onion: &str, token: &str) -> std::io::Result<String> {
     let stream = client.stream(onion, 80, &fresh_user());
     let mut stream = stream.map_err(|error| std::io::Error::other(format!("{error:#}")))?;
     write!(
@@ -50,13 +52,14 @@ fn tor_browser_reaches_the_dashboard_at_an_address_of_its_own() {
     // The service's own visitors find the service, and nothing of this.
     let visited = ask(client, &service.onion, &token).expect("it answers");
     assert!(!visited.contains("instances"), "{visited}");
+    assert_eq!(service.status()["services"][1]["dashboard"], true);
 }
 
-/// Proves that every step of `tests/browser/dashboard.mjs` passes in Chromium, with JavaScript and
-/// without, while a client fetches.
+/// Proves that the steps of `tests/browser/dashboard.mjs` pass in Chromium, with JavaScript and
+/// without, and across an upgrade, while a client fetches.
 #[test]
 fn a_browser_steers_the_service_and_clients_notice_nothing() {
-    let Some(mut node) = support::browser::dashboard_steps() else { return };
+    let Some(mut node) = support::browser::dashboard_steps("chromium") else { return };
     let (lab, client) = crate::lab();
     let root = tempfile::tempdir().expect("a temporary directory can be made");
     std::fs::write(root.path().join("index.html"), "Hello").expect("it is ours");
@@ -76,13 +79,16 @@ fn a_browser_steers_the_service_and_clients_notice_nothing() {
     // The browser bans this circuit. nginx would close silent streams.
     let greedy = fresh_user();
     let open = || client.stream(&service.onion, 81, &greedy);
-    let _streams = [(); 3].map(|()| open().expect("the service serves"));
+    let streams = [(); 3].map(|()| open().expect("the service serves"));
+    let mut streams = Some(streams);
+    node.args(["circuits", "script", "layouts", "plain", "upgrade"]);
     loses_no_request(&service, || {
-        let output = node.output().expect("node runs");
-        // The failure comes first, since a summary shows only the first lines.
-        let steps = [output.stderr, output.stdout].concat();
-        let steps = String::from_utf8_lossy(&steps);
-        assert!(output.status.success(), "{steps}\n{}", service.log());
-        eprintln!("{steps}");
+        let steps = support::browser::run(&mut node, |action| {
+            assert_eq!(action, "upgrade");
+            drop(streams.take());
+            take_over(lab, &service);
+        });
+        eprintln!("{}", steps.unwrap_or_else(|steps| panic!("{steps}\n{}", service.log())));
     });
+    kill(process(serving(&service).expect("it answers")), Signal::SIGTERM).expect("it runs");
 }

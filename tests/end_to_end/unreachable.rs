@@ -212,6 +212,9 @@ fn the_survivor_of_two_nodes_publishes_the_removal_of_a_client_and_serves_the_ot
     nodes.remove(1 - publisher).service.signal(Signal::SIGKILL);
     let is_alone = || nodes[0].cluster().is_some_and(|cluster| cluster["role"] == "island");
     agreed(&nodes, "the survivor is alone", || is_alone().then_some(()));
+    let cluster = nodes[0].cluster().expect("it answers");
+    let listed = ["members", "remembered"].map(|list| cluster[list].as_array().map_or(0, Vec::len));
+    assert_eq!(listed[0] + listed[1], 2, "it still lists both nodes: {cluster:#}");
     let revision = || nodes[0].uploaded()?[0]["revision"].as_u64();
     let before = agreed(&nodes, "its descriptors are uploaded", revision);
     clients::run(&nodes[0].service, &["client", "remove", "bob", "--keep-circuits"]);

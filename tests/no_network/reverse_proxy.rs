@@ -6,12 +6,13 @@ use std::net::TcpStream;
 use std::os::unix::net::UnixStream;
 use std::process::{Child, Command};
 
+use nix::sys::signal::Signal;
 use rustbalance_lab::{free_port, require, wait_until};
 use support::manual::recipe;
 use support::program::{NO_NETWORK, Place};
 use support::running::Process;
 
-/// A name that Chromium leads to loopback, and that the dashboard knows only from `[admin] hosts`.
+/// A name that browsers lead to loopback, and that the dashboard knows only from `[admin] hosts`.
 const NAME: &str = "proxy.localhost";
 
 /// A proxy's process; killed when dropped.
@@ -43,9 +44,25 @@ fn dashboard(place: &Place) -> (Process<'_>, String) {
          hosts = [\"{NAME}\"]\n[[service]]\n[[service.port]]\nvirtual = 80\n\
          backends = [\"unix:backend.sock\"]\n{NO_NETWORK}"
     ));
-    let mut process = Process::start(place);
-    process.wait_for("the dashboard listens", |_| TcpStream::connect(&address).ok());
-    (process, address)
+    set_clocks(place, "+0");
+    (start(place, &address), address)
+}
+
+/// Starts the configured process, with the clocks that [`set_clocks`] sets.
+fn start<'a>(place: &'a Place, address: &str) -> Process<'a> {
+    let mut command = place.command(&["run", "--config", "rustbalance.toml"]);
+    command.env("LD_PRELOAD", "/usr/$LIB/faketime/libfaketime.so.1");
+    command.env("FAKETIME_TIMESTAMP_FILE", place.path("clocks"));
+    command.envs([("FAKETIME_CACHE_DURATION", "1"), ("FAKETIME_DISABLE_SHM", "1")]);
+    let mut process = Process::spawn(place, command);
+    process.wait_for("the dashboard listens", |_| TcpStream::connect(address).ok());
+    process
+}
+
+/// Shifts the wall clock and the monotonic clock, in faketime(1)'s words.
+fn set_clocks(place: &Place, offset: &str) {
+    let written = rustbalance_types::whole_file::replace(&place.path("clocks"), offset.as_bytes());
+    written.expect("the place is writable");
 }
 
 /// nginx with the manual's `server`, a new certificate, and the user `alice`.
@@ -79,20 +96,38 @@ fn nginx(place: &Place, port: u16, dashboard: &str) -> Proxy {
 }
 
 #[test]
-fn a_browser_logs_in_sees_a_live_page_and_acts_behind_nginx_with_tls_and_a_password() {
-    let Some(mut node) = support::browser::dashboard_steps() else { return };
+fn a_browser_behind_nginx_acts_and_shows_each_outage_in_chromium() {
+    browse_behind_nginx("chromium", &["proxy", "tabs", "outages"]);
+}
+
+/// Tor Browser is a Firefox. The end-to-end test runs the further steps in Chromium.
+#[test]
+fn a_browser_behind_nginx_acts_and_shows_each_outage_in_firefox() {
+    browse_behind_nginx("firefox-esr", &["plain", "proxy", "script", "tabs", "outages"]);
+}
+
+/// Runs these groups of the browser's steps, with TLS and a password.
+fn browse_behind_nginx(browser: &str, groups: &[&str]) {
+    let Some(mut node) = support::browser::dashboard_steps(browser) else { return };
     let place = Place::new();
-    let (process, address) = dashboard(&place);
+    let (mut process, address) = dashboard(&place);
     let port = free_port().expect("loopback has room");
     let _nginx = nginx(&place, port, &address);
     wait_until("nginx listens", 30, || TcpStream::connect(("127.0.0.1", port)).ok())
         .unwrap_or_else(|error| panic!("{error}\n{}", process.read("proxy.log")));
     node.env("RUSTBALANCE_URL", format!("https://{NAME}:{port}"));
     node.env("RUSTBALANCE_TOKEN", process.read("state/admin.token").trim());
-    let output = node.env("RUSTBALANCE_PROXY_LOGIN", "alice:a1").output().expect("node runs");
-    let steps = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    assert!(output.status.success(), "{steps}\n{}", process.read("proxy.log"));
-    eprintln!("{steps}");
+    node.env("RUSTBALANCE_PROXY_LOGIN", "alice:a1").args(groups);
+    let steps = support::browser::run(&mut node, |action| match action {
+        "hang" => process.signal(Signal::SIGSTOP),
+        "continue" => process.signal(Signal::SIGCONT),
+        "die" => process.child.kill().and_then(|()| process.child.wait()).map(drop).expect("ours"),
+        "start" => process = start(&place, &address),
+        "age by a day" => set_clocks(&place, "+25h"),
+        _ => panic!("the steps ask for {action:?}"),
+    });
+    let logs = || process.read("proxy.log") + &process.read("err");
+    eprintln!("{}", steps.unwrap_or_else(|steps| panic!("{steps}\n{}", logs())));
 }
 
 #[test]

@@ -13,6 +13,7 @@ mod cluster;
 mod error;
 mod forwarded;
 mod services;
+mod totals;
 mod vault;
 
 use futures::future::BoxFuture;
@@ -30,6 +31,7 @@ pub use self::cluster::{
 pub use self::error::{AdminError, AdminErrorKind};
 pub use self::forwarded::{DrainCommand, Revocation};
 pub use self::services::{AddRequest, InheritedService, ListedService};
+pub use self::totals::{ProcessTotals, VisitTotals};
 pub use self::vault::{SealAnswer, VaultAnswer, VaultCommand};
 use crate::traffic::{AdmissionRequest, BusyCircuit, ServiceAdmission};
 use crate::{BackendCommand, CircuitId, SecretText, Verdict};
@@ -38,6 +40,9 @@ use crate::{BackendCommand, CircuitId, SecretText, Verdict};
 pub trait Administered: Send + Sync + 'static {
     /// Returns the status of the whole process.
     fn status(&self) -> FullStatus;
+
+    /// Returns what the charts count.
+    fn totals(&self) -> ProcessTotals;
 
     /// Returns the published descriptors of each service.
     fn descriptors(&self) -> Vec<PublishedStatus>;

@@ -175,6 +175,7 @@ const _: () = assert!(HTTP_EVENT_STREAMS_MAX < HTTP_CONNECTIONS_MAX / 2);
 const _: () = assert!(HTTP_HEAD_BYTES_MAX >= 8192);
 const _: () = assert!(HTTP_GUESS_WAIT_MS_MAX < HTTP_REQUEST_SECONDS_MAX * 1_000);
 const _: () = assert!(HTTP_LOGIN_IDLE_SECONDS < HTTP_LOGIN_SECONDS_MAX);
+const _: () = assert!(60_u64.is_multiple_of(HTTP_HISTORY_INTERVAL_SECONDS));
 const _: () = assert!(HTTP_EVENT_INTERVAL_MS < HTTP_HISTORY_INTERVAL_SECONDS * 1_000);
 
 // Circuits and admission.

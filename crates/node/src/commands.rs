@@ -20,7 +20,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use rustbalance_admin::{
     AdminCommand, AdminError, AdminErrorKind, Administered, ClientsAnswer, ClientsCommand,
-    ClusterAnswer, ClusterCommand,
+    ClusterAnswer, ClusterCommand, ProcessTotals,
 };
 use rustbalance_status::hsdirs::PublishedStatus;
 use rustbalance_status::{EventStatus, FullStatus};
@@ -52,6 +52,11 @@ impl Administered for CommandRunner {
         let mut status = full_status(&self.process.components);
         status.old_process = self.running_old_process().is_some();
         status
+    }
+
+    fn totals(&self) -> ProcessTotals {
+        let Components { recent, registry, .. } = &self.process.components;
+        ProcessTotals { process: recent.visits().totals, services: registry.totals_by_address() }
     }
 
     fn descriptors(&self) -> Vec<PublishedStatus> {

@@ -272,6 +272,7 @@ fn service_status(
     status.instances = instances::of_service(components, shared, counts);
     status.descriptors = publisher.descriptors.iter().map(descriptor).collect();
     status.backends = shared.proxy.status();
+    status.dashboard = shared.is_dashboard();
     status.circuits = shared.proxy.circuits();
     status.verification = verification_status(&publisher, counts);
     status.uploads = counts.uploads();

@@ -43,6 +43,10 @@ pub struct ClusterStatus {
     pub lost: Vec<String>,
     /// Nodes that are absent but not evicted: they can return without a new ticket.
     pub away: Vec<String>,
+    /// While an island has no `members`: the names of the nodes that it has last known, including
+    /// its own.
+    #[serde(default)]
+    pub remembered: Vec<String>,
     /// The state of Hydra, which replaces a flooded node with a standby node.
     pub hydra: NodesHydraStatus,
     /// The problem that keeps this node from taking part in the cluster, if there is one.

@@ -225,6 +225,30 @@ pub fn is_stale(at: Option<&str>, now: SystemTime) -> bool {
     at.and_then(unix_seconds).is_some_and(|at| stale_at(at) <= now)
 }
 
+/// Returns a warning if a port would have no backend that is up without the one at `address`.
+/// `service` and `port` restrict the command to that backend, as in `rustbalance backend`.
+pub fn last_backend_warning(
+    status: &FullStatus,
+    address: &str,
+    service: Option<&str>,
+    port: Option<u16>,
+) -> Option<String> {
+    let serves =
+        |backend: &&BackendStatus| backend.state == BackendState::Up || backend.last_resort;
+    let mut ports = Vec::new();
+    for each in status.services.iter().filter(|each| service.is_none_or(|name| name == each.name)) {
+        let serving = || each.backends.iter().filter(serves);
+        for BackendStatus { virtual_port, .. } in serving().filter(|it| it.address == address) {
+            let has_other =
+                serving().any(|it| it.virtual_port == *virtual_port && it.address != address);
+            if !has_other && port.is_none_or(|port| port == *virtual_port) {
+                ports.push(format!("port {virtual_port} of {}", each.name));
+            }
+        }
+    }
+    (!ports.is_empty()).then(|| format!("No other backend is up for {}!", ports.join(", ")))
+}
+
 /// Describes a tightened admission.
 pub fn tightening_text(AdmissionLimits { rate, effort, seconds }: AdmissionLimits) -> String {
     let time = format_seconds(seconds);

@@ -8,15 +8,15 @@
 //! | paths | who has access |
 //! |---|---|
 //! | `/healthz`, `/readyz` | every client; the answers have no details |
-//! | `/login`, `/style.css`, `/script.js` | every client |
-//! | `/`, `/watch` | a browser that has logged in |
+//! | `/login`, `/session`, `/style.css`, `/script.js` | every client |
+//! | `/`, `/turbo`, `/circuits` | a browser that has logged in |
 //! | `/actions/..`, `/logout` | a browser that has logged in and sends its CSRF token |
 //! | `/api/v1/..`, `/events` | a client with the admin token, or a browser that has logged in |
 //! | `/metrics` | a client with the admin or metrics token, or a browser that has logged in |
 //!
 //! Some requests of the API, such as those about keys, are accepted only on the admin socket.
 //!
-//! Like the admin socket, the server runs on the control core and uses [`Administered`]. The data
+//! Like the admin socket, the server runs on the control core and uses `Administered`. The data
 //! cores, which carry the clients' traffic, do no work for it. While the dashboard is open in a
 //! browser, one task renders the status once a second and sends it to all open pages (`live`).
 
@@ -24,6 +24,7 @@ mod access;
 mod actions;
 mod api;
 mod connections;
+mod dashboard;
 mod guesses;
 mod live;
 pub(crate) mod local;
@@ -45,10 +46,10 @@ use rustbalance_types::socket_file::{self, SocketFile};
 use tokio::net::{TcpListener, UnixListener};
 
 use self::connections::{HttpListener, OpenConnections};
+pub use self::dashboard::Dashboard;
 use self::middleware::ListenerKind;
 use self::site::Site;
 use self::token::{Token, TokenError};
-use crate::Administered;
 use crate::limits;
 
 /// The `listen` backlog.
@@ -98,7 +99,7 @@ pub fn check(address: SocketAddr) -> Result<(), HttpError> {
 /// - `address` is the TCP address to listen at.
 /// - `socket` is the file name of the unix socket to which the dashboard's onion service forwards.
 ///   A TCP port would not do: another user could bind the port while it is briefly free.
-/// - `state_dir` contains that socket and the token files. This process must have locked it.
+/// - `dashboard` names the state directory, which this process must have locked.
 /// - `drain_begun` completes when the process begins to shut down. The event streams of open pages
 ///   end then, since they would keep the process from exiting.
 ///
@@ -108,8 +109,7 @@ pub async fn serve(
     hosts: Vec<String>,
     shared_metrics_token: Option<Arc<Token>>,
     (address, socket): (SocketAddr, &str),
-    state_dir: &Path,
-    process: Arc<dyn Administered>,
+    dashboard: &Dashboard,
     drain_begun: impl Future<Output = ()>,
 ) -> Result<(), HttpError> {
     let failed = |source| HttpError::Listen { address, source };
@@ -118,10 +118,10 @@ pub async fn serve(
     let listener = listener.map_err(failed)?;
     // The system chooses the port where a test asks for port 0.
     let address = listener.local_addr().map_err(failed)?;
-    let site = Site::new(address, state_dir, process)?;
+    let site = Site::new(address, dashboard)?;
     let site = Arc::new(Site { hosts, shared_metrics_token, ..site });
     let network = HttpListener::Network(listener);
-    let onion = listen_for_onion(&state_dir.join(socket))?;
+    let onion = listen_for_onion(&dashboard.state_dir.join(socket))?;
     tracing::info!(
         "the dashboard is at http://{address}/; `rustbalance admin token` prints the token"
     );

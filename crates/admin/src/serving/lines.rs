@@ -76,6 +76,11 @@ pub(super) async fn answer(
             old.keep_controllers_stream(stream.into_std()?);
             return Ok(());
         }
+        Ok(RequestLine::Dashboard) => {
+            let stream = read.reunite(write).map_err(io::Error::other)?;
+            old.keep_dashboard_stream(stream.into_std()?);
+            return Ok(());
+        }
         Ok(RequestLine::Revocations) => {
             return revocations::serve(BufReader::new(read), write, old).await;
         }

@@ -45,6 +45,8 @@ pub(super) enum RequestLine {
     Links,
     /// Send the control port's connections to the new process, at the end of the upgrade.
     Controllers,
+    /// Send the dashboard's logins and counts to the new process; see [`super::http::Dashboard`].
+    Dashboard,
     /// Accept the commands that the new process forwards; see [`super::revocations`].
     Revocations,
     /// Keep sending the counts of visits to the new process; see [`super::visits`].

@@ -121,6 +121,9 @@ pub trait Succession: Send + Sync + 'static {
     /// [`Succession::leave`]. Dropping the stream tells the successor that there are none.
     fn keep_controllers_stream(&self, stream: UnixStream);
 
+    /// Keep the stream on which the successor takes the dashboard's logins and counts.
+    fn keep_dashboard_stream(&self, stream: UnixStream);
+
     /// Try to end the old process of the previous upgrade, for which an offer was refused.
     fn end_predecessor(&self) -> BoxFuture<'static, ()>;
 

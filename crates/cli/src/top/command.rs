@@ -5,6 +5,8 @@ use std::path::Path;
 use rustbalance_admin::client::{self, AskError};
 use rustbalance_admin::traffic::{BAN_TIME, CircuitAction};
 use rustbalance_admin::{BackendCommand, BackendRequest, CircuitId, Verdict, VerdictRequest};
+use rustbalance_status::FullStatus;
+use rustbalance_status::view::last_backend_warning;
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum TopCommand {
@@ -14,9 +16,9 @@ pub(super) enum TopCommand {
 
 impl TopCommand {
     /// Returns the question that the user confirms.
-    pub(super) fn prompt(&self) -> String {
+    pub(super) fn prompt(&self, status: Option<&FullStatus>) -> String {
         let question = match self {
-            TopCommand::Backend(request) => backend_question(request),
+            TopCommand::Backend(request) => backend_question(request, status),
             TopCommand::Circuit(circuit, action) => action.question(*circuit),
         };
         format!("{question} y: yes, any other key: no")
@@ -40,8 +42,13 @@ impl TopCommand {
     }
 }
 
-fn backend_question(request: &BackendRequest) -> String {
+fn backend_question(request: &BackendRequest, status: Option<&FullStatus>) -> String {
     let BackendRequest { address, service, port, order } = request;
+    let warning = status
+        .filter(|_| *order != BackendCommand::Ready)
+        .and_then(|status| last_backend_warning(status, address, service.as_deref(), *port))
+        .map(|warning| format!(" {warning}"))
+        .unwrap_or_default();
     let port = port.map(|port| format!(", port {port}")).unwrap_or_default();
     let service = service.as_deref().unwrap_or("every service");
     let (action, effect) = match order {
@@ -51,5 +58,5 @@ fn backend_question(request: &BackendRequest) -> String {
         }
         BackendCommand::Ready => ("Put back", "It gets streams when it is up."),
     };
-    format!("{action} {address} ({service}{port})? {effect}")
+    format!("{action} {address} ({service}{port})? {effect}{warning}")
 }

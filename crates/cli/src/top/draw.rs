@@ -132,7 +132,7 @@ fn distribute_lines(available: usize, needed: &[usize], active: usize) -> Vec<us
 
 fn draw_events(events: &[EventStatus], palette: Palette, area: Rect, buffer: &mut Buffer) {
     let columns = usize::from(area.width);
-    buffer.set_stringn(area.x, area.y, "events", columns, Style::new());
+    buffer.set_stringn(area.x, area.y, "events (UTC)", columns, Style::new());
     buffer.set_style(Rect { height: 1, ..area }, palette.header(false));
     // Reserve two lines: the heading, and a blank line at the bottom.
     let visible_count = usize::from(area.height) - 2;
@@ -176,7 +176,10 @@ fn draw_help(palette: Palette, area: Rect, buffer: &mut Buffer) {
 /// Returns the footer's lines, such as a confirmation prompt, a command's result or the filter.
 fn footer_lines(view: &View, palette: Palette, columns: usize) -> Vec<(String, Style)> {
     let (text, style) = match (&view.mode, &view.notice) {
-        (InputMode::Confirm(command), _) => (command.prompt(), palette.selected()),
+        (InputMode::Confirm(command), _) => (
+            command.prompt(view.samples.as_ref().map(|samples| &samples.latest.status)),
+            palette.selected(),
+        ),
         (InputMode::Filter, _) => (format!("filter: {}_", view.filter), palette.emphasis()),
         (InputMode::Help, _) => ("any key goes back".to_owned(), palette.dim()),
         (InputMode::Browse, Some(Ok(text))) => (text.clone(), palette.emphasis()),

@@ -75,8 +75,10 @@ impl StatusSamples {
     }
 
     /// Returns the sum of a counter's rates over all instances, or `None` if no rate is known.
+    /// Like [`Self::total_count`], it leaves the dashboard's own onion service out.
     pub(super) fn total_rate(&self, counter: Counter<InstanceStatus>) -> Option<f64> {
         instances_of(&self.latest.status)
+            .filter(|(service, _)| !service.dashboard)
             .filter_map(|(service, instance)| {
                 self.instance_rate(&service.name, instance.id, counter)
             })
@@ -85,7 +87,7 @@ impl StatusSamples {
 
     /// Returns the sum of a counter's latest values over all instances.
     pub(super) fn total_count(&self, counter: Counter<InstanceStatus>) -> u64 {
-        let services = self.latest.status.services.iter();
+        let services = self.latest.status.services.iter().filter(|service| !service.dashboard);
         services.flat_map(|service| &service.instances).filter_map(counter).sum()
     }
 }

@@ -145,7 +145,7 @@ q end   ? keys   Tab table   s sort   / filter   d drain   r ready   b ban";
     assert_eq!(lines.join("\n"), expected);
     let events = [3, 4, 5].map(|number| format!("00:00:0{number}  warn   main: event {number}"));
     let taller = frame(&mut view, now, RICH, (80, 29));
-    assert_eq!((&*taller[23], &taller[24..27]), ("events", &events[..]));
+    assert_eq!((&*taller[23], &taller[24..27]), ("events (UTC)", &events[..]));
 }
 
 #[test]
@@ -384,6 +384,32 @@ fn a_backend_is_drained_after_a_question_and_any_other_key_is_a_no() {
     };
     assert_eq!(request.order, BackendCommand::Ready);
     assert_eq!(press(&mut view, KeyCode::Char('q')), LoopAction::End);
+}
+
+#[test]
+fn only_the_last_backend_that_is_up_is_drained_with_a_warning() {
+    let mut status = status("main", 1, 0);
+    let warns = |status: &FullStatus, order| {
+        let address = "127.0.0.1:8080".to_owned();
+        let request =
+            rustbalance_admin::BackendRequest { address, service: None, port: None, order };
+        TopCommand::Backend(request).prompt(Some(status)).contains("No other backend is up")
+    };
+    assert!(warns(&status, BackendCommand::Drain) && !warns(&status, BackendCommand::Ready));
+    status.services[0].backends[1].state = rustbalance_status::BackendState::Up;
+    assert!(!warns(&status, BackendCommand::Drain));
+    status.services[0].backends[1].virtual_port = 81;
+    assert!(warns(&status, BackendCommand::Maintenance));
+}
+
+#[test]
+fn the_totals_leave_the_dashboards_own_service_out() {
+    let mut status = status("dashboard", 1, 0);
+    status.services[0].dashboard = true;
+    let (mut view, now) = (View::default(), clock::now());
+    view.apply(sample(now, status, 0));
+    let text = frame(&mut view, now, PLAIN, (120, 40)).join("\n");
+    assert!(text.contains("streams 0") && text.contains("circuits 0"), "{text}");
 }
 
 #[test]

@@ -82,6 +82,12 @@ pub(super) fn away_machines(file: &MembershipFile, state: &State) -> Vec<String>
 }
 
 impl super::Membership {
+    /// Returns the stored names of the cluster's machines, including this one.
+    pub fn remembered_names(&self) -> Vec<String> {
+        let stored = self.file.get().ok().flatten();
+        stored.into_iter().flat_map(|stored| stored.names).map(|named| named.name).collect()
+    }
+
     /// Returns the stored name of a machine, or else its identity.
     pub fn name_of(&self, machine: Name32) -> String {
         let names = self.file.get().ok().flatten().map(|stored| stored.names).unwrap_or_default();

@@ -1,12 +1,14 @@
 //! Runs the dashboard's HTTP server. It starts once this process holds the state directory, and
-//! stops when the new process of an upgrade has taken over.
+//! stops when the new process of an upgrade has taken over. That process gets its logins and
+//! charts.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::run_command::RunCommand;
-use rustbalance_admin::http;
 use rustbalance_admin::http::token::Token;
+use rustbalance_admin::http::{self, Dashboard};
 use rustbalance_config::DASHBOARD_SOCKET;
 
 use super::AdminHandler;
@@ -16,26 +18,39 @@ use crate::limits;
 use crate::preflight::admin_sockets::load_metrics_token;
 
 impl AdminHandler {
-    /// Serve the dashboard, once this process owns the state directory. Never returns: if the
-    /// address cannot be bound, the onion services keep running, and the bind is retried. In an
-    /// upgrade, the old process keeps the dashboard's port until the new one is ready.
+    /// Serve the dashboard, and record its charts. Never returns. In the new process of an upgrade,
+    /// call it while the admin socket is still the old process's.
     pub(crate) async fn serve_dashboard(&self) {
-        let ProcessContext { lifecycle, config, .. } = &*self.process;
+        let ProcessContext { lifecycle, config, state_dir, .. } = &*self.process;
         let Some(address) = config.admin.listen else {
             return std::future::pending().await;
         };
+        let dashboard = Dashboard::new(Arc::clone(&self.commands) as _, state_dir.path());
+        let inherit = async {
+            if lifecycle.state().is_successor()
+                && let Err(error) = dashboard.inherit(&config.admin_socket()).await
+            {
+                tracing::debug!("the dashboard gets nothing more from the old process: {error}");
+            }
+        };
+        tokio::join!(dashboard.record(), inherit, self.serve_until_replaced(address, &dashboard));
+    }
+
+    /// Serve HTTP, once this process owns the state directory. If the address cannot be bound, the
+    /// onion services keep running, and the bind is retried. In an upgrade, the old process keeps
+    /// the dashboard's port until the new one is ready.
+    async fn serve_until_replaced(&self, address: SocketAddr, dashboard: &Dashboard) {
+        let ProcessContext { lifecycle, config, .. } = &*self.process;
         lifecycle.wait_until(LifecycleMachine::owns_state_dir).await;
         let shared_token = self.shared_metrics_token();
         let serve_with_retries = async {
             let mut last_logged = (String::new(), false);
             loop {
-                let commands = Arc::clone(&self.commands);
                 let draining = lifecycle.wait_until(|state| state.command() >= RunCommand::Drain);
                 let listen = (address, DASHBOARD_SOCKET);
-                let state_dir = self.process.state_dir.path();
                 let hosts = config.admin.hosts.clone();
                 let token = shared_token.clone();
-                let ended = http::serve(hosts, token, listen, state_dir, commands, draining).await;
+                let ended = http::serve(hosts, token, listen, dashboard, draining).await;
                 let error = ended.err().map(|error| error.to_string()).unwrap_or_default();
                 // While the old process runs, an error is expected and is logged at debug level.
                 // If it persists after that process has ended, it is logged again as an error.
@@ -54,12 +69,20 @@ impl AdminHandler {
         let is_replaced = |state: &LifecycleMachine| {
             state.is_handing_over() && state.command() >= RunCommand::HandedOver
         };
-        tokio::select! {
-            () = serve_with_retries => {}
+        let pass_logins = async {
+            lifecycle.wait_until(is_replaced).await;
+            let stream = self.hand_over.dashboard_stream.lock().take()?;
+            Some(dashboard.pass_logins(&stream).map(|()| stream))
+        };
+        let passed = tokio::select! {
+            () = serve_with_retries => None,
             // Stop serving: the new process is waiting to bind the address.
-            () = lifecycle.wait_until(is_replaced) => {}
+            passed = pass_logins => passed,
+        };
+        let Some(stream) = passed else { return };
+        if let Err(error) = async { dashboard.pass_counts(stream?).await }.await {
+            tracing::debug!("the new process's dashboard gets nothing more: {error}");
         }
-        std::future::pending().await
     }
 
     /// Reads the token of `[admin] metrics_token_file`. A bad file is logged as an error, and does

@@ -144,6 +144,9 @@ impl LocalNode {
             MembershipStage::Member(node) => (member_role(node), Some(Arc::clone(node))),
         };
         status.role = role;
+        if role == NodeRole::Island && member.is_none() {
+            status.remembered = self.membership.remembered_names();
+        }
         if let Some(node) = member {
             self.add_membership(&mut status, &node);
             // `status` may show a change that the next poll has yet to see.

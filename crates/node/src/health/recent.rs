@@ -161,10 +161,10 @@ impl RecentCounts {
     }
 
     /// Returns the visits to this process since its start.
-    fn visits(&self) -> VisitCounts {
+    pub(crate) fn visits(&self) -> VisitCounts {
         let mut visits = self.registry.visits();
-        visits.failed += self.listeners.streams_refused_total();
-        visits.failed += self.registry.common().overload.refused_total();
+        visits.totals.failed += self.listeners.streams_refused_total();
+        visits.totals.failed += self.registry.common().overload.refused_total();
         visits
     }
 }
@@ -239,7 +239,7 @@ fn summary(increase: &CounterSample, spans: &[VisitSpan]) -> RecentStatus {
     let mut recent = RecentStatus::default();
     recent.seconds = spans.iter().map(|span| span.age_ms / 1000).max().unwrap_or(0);
     recent.served = visits.served;
-    recent.failed = visits.failed;
+    recent.failed = visits.totals.failed;
     recent.refused = visits.refused;
     recent.rendezvous = histogram::percentiles(&visits.rendezvous);
     recent.last_served_at = visits.last_served_at;

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use rustbalance_admin::VisitTotals;
 use rustbalance_onion::status::PublisherStatus;
 use rustbalance_onion::{InstanceEntry, Service};
 use rustbalance_proxy::ServiceProxy;
@@ -108,9 +109,23 @@ impl AddressCounts {
         service.answers = proxy.answers();
         service.circuits = proxy.circuits();
         service.pow = Some(self.pow.clone());
+        let circuits = &service.circuits;
+        let totals = VisitTotals {
+            introductions: counters.introductions_total(),
+            invalid_introductions: counters.introductions_invalid_total(),
+            replays: counters.replays_refused_total(),
+            rendezvous: counters.rendezvous_total(),
+            failed: instance_failures(&instances) + service_failures(&service),
+            refused_streams: circuits.refused_streams_total
+                + circuits.refused_rate_total
+                + circuits.refused_banned_total
+                + circuits.ended_bytes_total,
+            bytes_in: counters.bytes_in_total(),
+            bytes_out: counters.bytes_out_total(),
+        };
         VisitCounts {
             served: service.answers.answered_total,
-            failed: instance_failures(&instances) + service_failures(&service),
+            totals,
             refused: service_refusals(&service),
             rendezvous: counters.rendezvous_times.read().counts,
             last_served_at: service.answers.last_at,

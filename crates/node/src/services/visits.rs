@@ -1,5 +1,6 @@
 //! [`VisitCounts`]: how many clients were served, and how many were not.
 
+use rustbalance_admin::VisitTotals;
 use serde::{Deserialize, Serialize};
 
 /// The outcomes of the visits to one service or to several, since the start or in a span of time.
@@ -10,7 +11,8 @@ use serde::{Deserialize, Serialize};
 #[serde(default)]
 pub(crate) struct VisitCounts {
     pub(crate) served: u64,
-    pub(crate) failed: u64,
+    /// What the dashboard's charts show, with the clients that have failed.
+    pub(crate) totals: VisitTotals,
     pub(crate) refused: u64,
     /// The counts of the histogram of the times to a rendezvous.
     pub(crate) rendezvous: Vec<u64>,
@@ -34,7 +36,7 @@ impl VisitCounts {
 
     fn combine(&mut self, other: &VisitCounts, operation: fn(u64, u64) -> u64) {
         self.served = operation(self.served, other.served);
-        self.failed = operation(self.failed, other.failed);
+        self.totals.combine(&other.totals, operation);
         self.refused = operation(self.refused, other.refused);
         self.rendezvous.resize(self.rendezvous.len().max(other.rendezvous.len()), 0);
         for (count, other) in self.rendezvous.iter_mut().zip(&other.rendezvous) {

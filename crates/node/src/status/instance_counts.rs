@@ -32,7 +32,8 @@ impl InstanceCounts {
         let selected = || locals.iter().filter(|local| is_selected(service, local.role()));
         let serving = selected().filter(|local| local.entry.stage() == Stage::Serves).count();
         let draining = selected().filter(|local| local.entry.stage() == Stage::Drains).count();
-        let mut wanted = serving + draining;
+        // Without a descriptor, no client comes to a draining instance.
+        let mut wanted = serving + published.map_or(0, |_| draining);
         if is_selected(service, Role::Published) {
             wanted += service.table.instances_without_points().len();
         }

@@ -27,6 +27,9 @@ const CSRF_HEADER: &str = "x-csrf-token";
 /// The form field with the CSRF token.
 const CSRF_FIELD: &str = "csrf";
 
+/// The login page for a browser that has sent a form without a login.
+pub(super) const LOGIN_AFTER_LOST_FORM: &str = "/login?unchanged";
+
 /// An authorized API request: it has the admin token, comes from a browser that has logged in, or
 /// came over the admin socket.
 pub(super) struct Operator {
@@ -99,7 +102,9 @@ impl FromRequest<Arc<Site>> for FormFields {
     async fn from_request(request: Request, site: &Arc<Site>) -> Result<Self, Response> {
         let (mut parts, body) = request.into_parts();
         let browser = Browser::from_request_parts(&mut parts, site).await;
-        let browser = browser.map_err(|redirect| redirect.into_response())?;
+        // A browser that wants to log out, and has no login, has lost nothing.
+        let login = if parts.uri.path() == "/logout" { "/login" } else { LOGIN_AFTER_LOST_FORM };
+        let browser = browser.map_err(|_| Redirect::to(login).into_response())?;
         let sent = parts.headers.get(CSRF_HEADER).and_then(|sent| sent.to_str().ok());
         let sent = sent.map(str::to_owned);
         let fields = parse_form(Request::from_parts(parts, body)).await;
@@ -108,7 +113,9 @@ impl FromRequest<Arc<Site>> for FormFields {
         if site.logins.is_valid_csrf(&browser.key, sent, clock::now()) {
             Ok(FormFields { browser, fields })
         } else {
-            Err(csrf_refusal().into_response())
+            let detail = "nothing has changed, because the form is not one of your present login; \
+                          go to the dashboard, and try again";
+            Err(Refusal::new(StatusCode::FORBIDDEN, detail).into_response())
         }
     }
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use axum::response::{Html, IntoResponse as _, Redirect, Response};
+use rustbalance_status::view::last_backend_warning;
 use rustbalance_status::{RouletteLevel, TurboStatus};
 use rustbalance_types::clock;
 
@@ -26,19 +27,26 @@ use crate::{
 /// The form has two inputs for the number, `slider` and `instances`, which can differ in a browser
 /// without JavaScript. The hidden field `shown` has the number that the page first showed. If
 /// `instances` still equals `shown`, the operator has not typed a number, and `slider` is used.
+/// The hidden field `was_off` is there if the page showed Turbo as off. A new number then turns
+/// Turbo on, as it does in `rustbalance turbo`.
 pub(super) async fn turbo(State(site): State<Arc<Site>>, fields: FormFields) -> Response {
-    let typed = fields.get("instances");
-    let slider = fields.get("slider").filter(|_| typed == fields.get("shown"));
-    let instances = slider.or(typed).map(str::parse::<u16>);
-    let command = match (fields.get("enabled"), instances) {
-        (None, _) => TurboCommand::Off,
-        (Some(_), None) => TurboCommand::On,
-        (Some(_), Some(Ok(instances))) => TurboCommand::Set(instances),
-        (Some(_), Some(Err(_))) => {
+    let (typed, shown) = (fields.get("instances"), fields.get("shown"));
+    let number = fields.get("slider").filter(|_| typed == shown).or(typed);
+    let is_new = number.is_some() && shown.is_some() && number != shown;
+    let is_on = fields.get("enabled").is_some() || (is_new && fields.get("was_off").is_some());
+    let command = match (is_on, number.map(str::parse::<u16>)) {
+        (false, _) => TurboCommand::Off,
+        (true, None) => TurboCommand::On,
+        (true, Some(Ok(instances))) => TurboCommand::Set(instances),
+        (true, Some(Err(_))) => {
             return refuse(&site, &fields, "The number of instances is not valid.");
         }
     };
-    redirect(&site, &fields, apply_turbo(&site, command).await)
+    let mut notice = apply_turbo(&site, command).await;
+    if let (ActionNotice::Done(text), false, true) = (&mut notice, is_on, is_new) {
+        text.push_str(" The new number was not stored.");
+    }
+    redirect(&site, &fields, notice)
 }
 
 /// `POST /actions/turbo/reset` returns to the configured number of instances.
@@ -63,13 +71,17 @@ pub(super) async fn backend(State(site): State<Arc<Site>>, fields: FormFields) -
     };
     let service = fields.get("service");
     if command != BackendCommand::Ready && fields.get("confirmed") != Some("yes") {
-        let text = match command {
+        let mut text = match command {
             BackendCommand::Maintenance => format!(
                 "Put {address} into maintenance? It gets no new stream and is not checked; open \
                  streams go on."
             ),
             _ => format!("Drain {address}? It gets no new stream; open streams go on."),
         };
+        if let Some(warning) = last_backend_warning(&site.process.status(), address, service, port)
+        {
+            text = format!("{text} {warning}");
+        }
         let names = ["service", "port", "address", "order"];
         return confirm(&fields, &text, "/actions/backend", &names);
     }

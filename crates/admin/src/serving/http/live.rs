@@ -9,17 +9,19 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use axum::Json;
 use axum::body::{Body, Bytes};
 use axum::extract::State;
 use axum::http::StatusCode;
-use axum::response::{IntoResponse as _, Response};
+use axum::response::{IntoResponse as _, Redirect, Response};
 use rustbalance_types::clock;
+use serde_json::{Value, json};
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::MissedTickBehavior;
 
-use super::access::Operator;
+use super::access::{Browser, Operator};
 use super::connections::EndlessBody;
 use super::pages;
 use super::refusal::Refusal;
@@ -27,20 +29,12 @@ use super::site::Site;
 use super::token::Token;
 use crate::limits;
 
-/// Render snapshots for open pages and record samples for the charts, until the future is dropped.
+/// Render snapshots for open pages, until the future is dropped.
 pub(super) async fn refresh(site: &Site) {
     let mut ticks = tokio::time::interval(Duration::from_millis(limits::HTTP_EVENT_INTERVAL_MS));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let sample_interval = Duration::from_secs(limits::HTTP_HISTORY_INTERVAL_SECONDS);
-    let mut sampled_at: Option<Instant> = None;
     loop {
-        let now = ticks.tick().await.into_std();
-        if sampled_at.is_none_or(|at| now.saturating_duration_since(at) >= sample_interval) {
-            let status = site.process.status();
-            let mut history = site.history.lock();
-            history.note(clock::wall(), &status);
-            sampled_at = Some(now);
-        }
+        ticks.tick().await;
         if site.live.snapshot.receiver_count() > 0 {
             site.live.snapshot.send_replace(encode_event("live", &site.with_view(pages::live)));
         }
@@ -77,6 +71,12 @@ impl PageFeed {
         let snapshot = self.snapshots.borrow_and_update().clone();
         Some((Ok(snapshot), self))
     }
+}
+
+/// `GET /session`: what a page has to know before it opens its stream again, or `null` if its login
+/// has ended. That is no 401, which would make a browser forget a reverse proxy's password.
+pub(super) async fn session(browser: Result<Browser, Redirect>) -> Json<Option<Value>> {
+    Json(browser.ok().map(|browser| json!({ "csrf": browser.csrf, "assets": *pages::ASSETS })))
 }
 
 /// `GET /events`: the stream of snapshots for one page.

@@ -9,10 +9,11 @@
 use std::time::{Duration, Instant};
 
 use rustbalance_types::sync::Mutex;
+use serde::{Deserialize, Serialize};
 
 use super::pages::ActionNotice;
 use super::token::Token;
-use crate::limits;
+use crate::{SecretText, limits};
 
 /// All current logins.
 #[derive(Default)]
@@ -30,6 +31,15 @@ struct Login {
     notice: Option<ActionNotice>,
 }
 
+/// A login on its way to the new process of an upgrade.
+#[derive(Serialize, Deserialize)]
+pub(super) struct PassedLogin {
+    key: SecretText,
+    csrf: SecretText,
+    age: Duration,
+    idle: Duration,
+}
+
 impl Login {
     /// Whether the login is too old, or was not used for too long.
     fn has_expired(&self, now: Instant) -> bool {
@@ -42,16 +52,46 @@ impl Login {
 
 impl Logins {
     /// Begin a login for a browser that has presented the admin token. Returns the login's key as
-    /// text, for the cookie.
-    pub(super) fn begin(&self, now: Instant) -> String {
-        let login = Login {
-            key: Token::random(),
-            csrf: Token::random(),
-            begun_at: now,
-            last_used_at: now,
-            notice: None,
+    /// text, for the cookie. The browser's `previous` login ends, and the new one gets its CSRF
+    /// token, so that the forms in the browser's other tabs keep working.
+    pub(super) fn begin(&self, previous: Option<&Token>, now: Instant) -> String {
+        let csrf = previous.and_then(|key| self.touch(key, now));
+        let csrf = csrf.and_then(|text| Token::parse(&text)).unwrap_or_else(Token::random);
+        if let Some(key) = previous {
+            self.end(key);
+        }
+        let key = Token::random();
+        let key_text = key.text().to_string();
+        self.add(Login { key, csrf, begun_at: now, last_used_at: now, notice: None }, now);
+        key_text
+    }
+
+    /// Returns the logins, for [`Self::import`] in another process.
+    pub(super) fn export(&self, now: Instant) -> Vec<PassedLogin> {
+        let pass = |login: &Login| PassedLogin {
+            key: SecretText::new(login.key.text().to_string()),
+            csrf: SecretText::new(login.csrf.text().to_string()),
+            age: now.saturating_duration_since(login.begun_at),
+            idle: now.saturating_duration_since(login.last_used_at),
         };
-        let key_text = login.key.text().to_string();
+        self.0.lock().iter().map(pass).collect()
+    }
+
+    /// Adds another process's logins. They expire when they would have expired there.
+    pub(super) fn import(&self, logins: &[PassedLogin], now: Instant) {
+        let login = |passed: &PassedLogin| {
+            Some(Login {
+                key: Token::parse(passed.key.expose())?,
+                csrf: Token::parse(passed.csrf.expose())?,
+                begun_at: now.checked_sub(passed.age)?,
+                last_used_at: now.checked_sub(passed.idle)?,
+                notice: None,
+            })
+        };
+        logins.iter().filter_map(login).for_each(|login| self.add(login, now));
+    }
+
+    fn add(&self, login: Login, now: Instant) {
         let mut logins = self.0.lock();
         logins.retain(|login| !login.has_expired(now));
         if logins.len() >= limits::HTTP_LOGINS_MAX {
@@ -61,7 +101,6 @@ impl Logins {
             }
         }
         logins.push(login);
-        key_text
     }
 
     /// Mark a login as used and return its CSRF token; `None` if the login is unknown or has
@@ -120,7 +159,7 @@ mod tests {
 
     /// The key of a new login.
     fn begin(logins: &Logins, now: Instant) -> Token {
-        Token::parse(&logins.begin(now)).expect("the text of a token")
+        Token::parse(&logins.begin(None, now)).expect("the text of a token")
     }
 
     #[test]
@@ -135,6 +174,18 @@ mod tests {
         let uses = (0..).map(|n| n * idle).take_while(|at| *at <= limits::HTTP_LOGIN_SECONDS_MAX);
         assert!(uses.into_iter().all(|seconds| logins.touch(&key, at(seconds)).is_some()));
         assert!(logins.touch(&key, at(limits::HTTP_LOGIN_SECONDS_MAX + 1)).is_none());
+    }
+
+    #[test]
+    fn an_upgrade_does_not_prolong_a_login() {
+        let (old, new, start) = (Logins::default(), Logins::default(), clock::now());
+        let idle_end = start + Duration::from_secs(limits::HTTP_LOGIN_IDLE_SECONDS);
+        let (used, unused) = (begin(&old, start), begin(&old, start));
+        let csrf = old.touch(&used, idle_end).expect("it has not expired");
+        new.import(&old.export(idle_end), idle_end);
+        let later = idle_end + Duration::from_secs(1);
+        assert_eq!((new.touch(&used, later), new.touch(&unused, later)), (Some(csrf), None));
+        assert_eq!(new.export(later)[0].age, later - start);
     }
 
     #[test]

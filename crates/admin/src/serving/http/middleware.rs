@@ -12,12 +12,14 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 
+use super::pages;
 use super::refusal::Refusal;
 use super::site::Site;
 use super::token::LOCAL_NAME;
@@ -51,14 +53,28 @@ pub(super) async fn check_and_run(
     request: Request,
     next: Next,
 ) -> Response {
+    let wants_page = wants_page(&request);
     let mut response = match check(&site, listener, &request) {
         Err(refusal) => refusal.into_response(),
         Ok(()) => run_with_timeout(request, next).await,
     };
+    if wants_page && let Some(refusal) = response.extensions_mut().remove::<Refusal>() {
+        *response.body_mut() = Body::from(pages::refusal(&refusal.detail).into_string());
+        let headers = response.headers_mut();
+        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("text/html; charset=utf-8"));
+        headers.remove(header::CONTENT_LENGTH);
+    }
     for (name, value) in HEADERS {
         response.headers_mut().insert(name, HeaderValue::from_static(value));
     }
     response
+}
+
+/// Whether a person will read the answer in a browser. The API answers everybody with JSON.
+fn wants_page(request: &Request) -> bool {
+    let accept = request.headers().get(header::ACCEPT).and_then(|value| value.to_str().ok());
+    accept.is_some_and(|accept| accept.starts_with("text/html"))
+        && !request.uri().path().starts_with("/api/")
 }
 
 /// Run a request within its route's time limit.

@@ -1,15 +1,15 @@
 //! Renders the dashboard's pages, as HTML that works without JavaScript.
 //!
-//! The HTTP server calls [`dashboard`], [`live`], [`login`] and [`confirm`];
+//! The HTTP server calls [`dashboard`], [`live`], [`login`], [`confirm`] and [`refusal`];
 //! [`History`] collects the charts' data. `maud` escapes all external text (names, addresses,
 //! errors, events). A page holds no `style` attribute, no inline script and no address of another
 //! host, since the Content-Security-Policy allows none.
 //!
 //! `script.js` is optional. It updates `<main id="live">` with the latest output of [`live`],
 //! element by element, so that the focus, expanded `<details>` and half-filled forms are kept. It
-//! also keeps the control under the mouse in place, fills in CSRF tokens, and keeps the slider and
-//! the number field of the Turbo form equal.
-//! That form sets the number of instances.
+//! also says when the figures are old, keeps the control under the mouse in place, fills in CSRF
+//! tokens, and keeps the slider and the number field of the Turbo form equal. That form sets the
+//! number of instances.
 
 mod backends;
 mod charts;
@@ -28,15 +28,17 @@ mod turbo;
 mod view;
 mod words;
 
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::sync::LazyLock;
 use std::time::SystemTime;
 
 use maud::{DOCTYPE, Markup, html};
 use rustbalance_types::clock;
 
-pub(crate) use self::history::History;
+pub(crate) use self::history::{History, PassedCounts};
 use self::parts::csrf_field;
 pub(crate) use self::view::PageView;
-use self::words::without_green_if;
+use self::words::{time_of_day, truncate, without_green_if};
 use crate::traffic::BusyCircuit;
 
 /// The style sheet, served at `/style.css`.
@@ -48,8 +50,25 @@ pub(crate) const SCRIPT: &str = include_str!("pages/script.js");
 /// The icon, served at `/icon.svg`.
 pub(crate) const ICON: &str = include_str!("pages/icon.svg");
 
-/// Seconds after which a browser without JavaScript reloads [`watch`].
+/// Identifies the style sheet and the script. An open page loads itself again if an upgrade has
+/// changed them.
+pub(crate) static ASSETS: LazyLock<String> = LazyLock::new(|| {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one((STYLE, SCRIPT)).to_string()
+});
+
+/// Seconds after which a browser without JavaScript reloads the dashboard. `style.css` marks the
+/// figures as old a little later.
 const RELOAD_SECONDS: u32 = 30;
+
+/// What the dashboard does in a browser without JavaScript. It cannot do both, since a reload would
+/// discard the operator's input.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum WithoutScript {
+    /// The page reloads itself.
+    Reloads,
+    /// The page shows the Turbo form.
+    ShowsFields,
+}
 
 /// The result of the operator's last action.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,43 +90,39 @@ pub(crate) struct Confirmation<'a> {
     pub fields: &'a [(&'a str, &'a str)],
 }
 
-/// Renders the dashboard. The page never reloads itself, since that would discard the operator's
-/// input. `csrf` is the CSRF token for its forms.
-pub(crate) fn dashboard(view: &PageView<'_>, csrf: &str, notice: Option<&ActionNotice>) -> Markup {
-    dashboard_page(view, csrf, notice, false)
-}
-
-/// Renders the dashboard for `/watch`. In a browser without JavaScript this page reloads itself,
-/// and hides its input fields.
-pub(super) fn watch(view: &PageView<'_>, csrf: &str) -> Markup {
-    dashboard_page(view, csrf, None, true)
-}
-
-/// Renders either variant of the dashboard; `reloads` selects the variant of [`watch`].
-fn dashboard_page(
+/// Renders the dashboard. `csrf` is the CSRF token for its forms.
+pub(crate) fn dashboard(
     view: &PageView<'_>,
     csrf: &str,
     notice: Option<&ActionNotice>,
-    reloads: bool,
+    variant: WithoutScript,
 ) -> Markup {
+    let reloads = variant == WithoutScript::Reloads;
+    let now = clock::wall();
+    let time = time_of_day(&clock::rfc3339(now));
     let head = html! {
         meta name="csrf" content=(csrf);
+        meta name="assets" content=(*ASSETS);
         @if reloads { noscript { meta http-equiv="refresh" content=(RELOAD_SECONDS); } }
     };
     let body = html! {
         a .skip href="#live" { "Skip to the status" }
-        header .bar {
+        header #top .bar .reloads[reloads] {
             (brand())
             p #connection .quiet {
                 noscript {
+                    "As of " (time) ". "
                     @if reloads {
                         "Reloads every " (RELOAD_SECONDS) " s. "
-                        a href="/" { "Stop, and show the Turbo controls" }
+                        a href="/turbo" { "Stop, and show the Turbo controls" }
                     } @else {
-                        a href="/" { "Reload now" } " or "
-                        a href="/watch" { "every " (RELOAD_SECONDS) " s" }
+                        a href="/" { "Reload every " (RELOAD_SECONDS) " s" }
                     }
                 }
+            }
+            p #old role="alert" {
+                b { "These figures are old." } " " span #old-cause {}
+                span #old-login hidden { " " a href="/login" { "Log in" } }
             }
             a href="/circuits" { "Circuits" }
             form method="post" action="/logout" {
@@ -120,11 +135,13 @@ fn dashboard_page(
                 p #notice .notice role="status" tabindex="-1" autofocus { (text) }
             }
             Some(ActionNotice::Refused(text)) => {
-                p #notice .notice.bad role="alert" tabindex="-1" autofocus { (text) }
+                p #notice .notice.bad role="alert" tabindex="-1" autofocus {
+                    (text) " " span .age { (time) }
+                }
             }
             None => {}
         }
-        main #live .reloads[reloads] { (content(view, csrf, clock::wall())) }
+        main #live .reloads[reloads] { (content(view, csrf, now)) }
     };
     page("Dashboard", &head, &body)
 }
@@ -139,7 +156,10 @@ pub(super) fn busiest_circuits(listed: &[BusyCircuit], csrf: &str) -> Markup {
     let body = html! {
         header .bar {
             (brand())
-            p #connection { a href="/circuits" { "Reload" } }
+            p #connection .quiet {
+                "As of " (time_of_day(&clock::rfc3339(clock::wall()))) ". "
+                a href="/circuits" { "Reload" }
+            }
             a href="/" { "Dashboard" }
         }
         main { (circuits::section(listed, csrf)) }
@@ -192,6 +212,21 @@ pub(crate) fn confirm(question: &Confirmation<'_>, csrf: &str) -> Markup {
     page("Are you sure?", &html! {}, &body)
 }
 
+/// Renders the page that says why a request has failed.
+pub(crate) fn refusal(detail: &str) -> Markup {
+    let body = html! {
+        main .alone {
+            (brand())
+            div #refusal {
+                h2 { "That did not work" }
+                p .problem role="alert" { (truncate(detail)) "." }
+                p { a .button href="/" autofocus { "Go to the dashboard" } }
+            }
+        }
+    };
+    page("That did not work", &html! {}, &body)
+}
+
 /// Renders a complete HTML document around `head` and `body`.
 fn page(title: &str, head: &Markup, body: &Markup) -> Markup {
     html! {
@@ -232,14 +267,16 @@ fn content(view: &PageView<'_>, csrf: &str, now: SystemTime) -> Markup {
             (questions) (alarms) (overview)
         }
         (turbo::section(view.status, csrf))
-        (charts::section(view.history.process_series()))
+        (charts::section(&view.history.process_series()))
         (service::sections(view, csrf, now))
+        div #connections .wide {
+            (without_green_if(is_down, cluster::nodes(view.status)))
+            (process::links(view.status))
+        }
         div .columns {
             div { (process::events(view.events)) }
             div {
-                (without_green_if(is_down, cluster::nodes(view.status)))
                 (process::attack_signs(view))
-                (process::links(view.status))
                 (process::details(view.status))
             }
         }

@@ -6,16 +6,16 @@ use std::time::{Duration, Instant};
 
 use axum::Router;
 use axum::extract::{DefaultBodyLimit, Request, State};
-use axum::http::{HeaderMap, StatusCode, header};
+use axum::http::{HeaderMap, StatusCode, Uri, header};
 use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::{Html, IntoResponse, Redirect, Response};
 use axum::routing::{get, post};
 use futures::FutureExt as _;
 use rustbalance_types::clock;
 
-use super::access::{Browser, FormFields, parse_form};
+use super::access::{Browser, FormFields, LOGIN_AFTER_LOST_FORM, parse_form};
 use super::middleware::{self, ListenerKind};
-use super::pages::{self, PageView};
+use super::pages::{self, PageView, WithoutScript};
 use super::refusal::Refusal;
 use super::site::Site;
 use super::{actions, api, live};
@@ -28,10 +28,12 @@ pub(super) const WRONG_METHOD: &str = "this method is not allowed here";
 pub(super) fn router(site: &Arc<Site>, listener: ListenerKind) -> Router {
     Router::new()
         .route("/", get(dashboard))
-        .route("/watch", get(watch))
+        .route("/watch", get(dashboard))
+        .route("/turbo", get(with_turbo_form))
         .route("/circuits", get(circuits))
         .route("/login", get(login_page).post(login))
         .route("/logout", post(logout))
+        .route("/session", get(live::session))
         .route("/events", get(live::events))
         .route("/actions/turbo", post(actions::turbo))
         .route("/actions/turbo/reset", post(actions::turbo_reset))
@@ -74,15 +76,12 @@ pub(super) async fn catch_panic(request: Request, next: Next) -> Response {
 
 /// `GET /`
 async fn dashboard(browser: Browser, State(site): State<Arc<Site>>) -> Html<String> {
-    let notice = site.logins.take_notice(&browser.key, clock::now());
-    site.with_view(|view| {
-        Html(pages::dashboard(view, &browser.csrf, notice.as_ref()).into_string())
-    })
+    site.dashboard_page(&browser, WithoutScript::Reloads)
 }
 
-/// `GET /watch`: the dashboard in a variant that reloads itself, for browsers without JavaScript.
-async fn watch(browser: Browser, State(site): State<Arc<Site>>) -> Html<String> {
-    site.with_view(|view| Html(pages::watch(view, &browser.csrf).into_string()))
+/// `GET /turbo`: the dashboard on which a browser without JavaScript can change Turbo.
+async fn with_turbo_form(browser: Browser, State(site): State<Arc<Site>>) -> Html<String> {
+    site.dashboard_page(&browser, WithoutScript::ShowsFields)
 }
 
 /// `GET /circuits`
@@ -96,22 +95,25 @@ async fn circuits(
 }
 
 /// `GET /login`
-async fn login_page(browser: Result<Browser, Redirect>) -> Response {
+async fn login_page(browser: Result<Browser, Redirect>, uri: Uri) -> Response {
+    let problem = (uri.path_and_query().is_some_and(|target| target == LOGIN_AFTER_LOST_FORM))
+        .then_some("Nothing has changed, because your login had ended. Log in, and try again.");
     match browser {
         Ok(_) => Redirect::to("/").into_response(),
-        Err(_) => Html(pages::login(None).into_string()).into_response(),
+        Err(_) => Html(pages::login(problem).into_string()).into_response(),
     }
 }
 
 /// `POST /login`
 async fn login(State(site): State<Arc<Site>>, request: Request) -> Response {
+    let previous = site.login_key(request.headers());
     let fields = match parse_form(request).await {
         Ok(fields) => fields,
         Err(refusal) => return refusal.into_response(),
     };
     let presented = fields.get("token").map_or("", |text| text.trim());
     let Err(refusal) = site.check_admin_token(presented).await else {
-        let cookie = site.set_cookie_value(&site.logins.begin(clock::now()));
+        let cookie = site.set_cookie_value(&site.logins.begin(previous.as_ref(), clock::now()));
         return ([(header::SET_COOKIE, cookie)], Redirect::to("/")).into_response();
     };
     let (status, text) = match refusal.status {
@@ -153,6 +155,13 @@ async fn scrape_metrics(
 }
 
 impl Site {
+    fn dashboard_page(&self, browser: &Browser, variant: WithoutScript) -> Html<String> {
+        let notice = self.logins.take_notice(&browser.key, clock::now());
+        self.with_view(|view| {
+            Html(pages::dashboard(view, &browser.csrf, notice.as_ref(), variant).into_string())
+        })
+    }
+
     /// Call `render` with a fresh snapshot of the dashboard's data.
     pub(super) fn with_view<T>(&self, render: impl FnOnce(&PageView<'_>) -> T) -> T {
         let status = self.process.status();

@@ -1,7 +1,6 @@
 //! The state that all handlers of the HTTP server (dashboard, API and metrics) share.
 
 use std::net::SocketAddr;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -10,12 +9,12 @@ use rustbalance_types::sync::Mutex;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
+use super::dashboard::Dashboard;
 use super::guesses::Guesses;
 use super::logins::Logins;
 use super::pages::History;
 use super::token::{ADMIN_TOKEN, METRICS_TOKEN, Token, TokenError};
-use crate::Administered;
-use crate::limits;
+use crate::{Administered, SecretText, limits};
 
 /// The state that all requests share. Only the control core uses it.
 pub(super) struct Site {
@@ -32,13 +31,13 @@ pub(super) struct Site {
     /// A second token for the metrics, which the nodes of a cluster can share.
     pub(super) shared_metrics_token: Option<Arc<Token>>,
     /// The sessions of the browsers that are logged in.
-    pub(super) logins: Logins,
+    pub(super) logins: Arc<Logins>,
     /// The rate limit for requests with a wrong token.
     pub(super) guesses: Guesses,
     /// The updates that are streamed to open dashboard pages.
     pub(super) live: LiveView,
     /// Samples of the status from the last hour, for the dashboard's charts.
-    pub(super) history: Mutex<History>,
+    pub(super) history: Arc<Mutex<History>>,
     /// The cached readiness check: when it was made, and whether every service was ready.
     pub(super) ready: Mutex<Option<(Instant, bool)>>,
 }
@@ -54,26 +53,26 @@ impl Site {
             admin_token: Token::random(),
             metrics_token: Token::random(),
             shared_metrics_token: None,
-            logins: Logins::default(),
+            logins: Arc::default(),
             guesses: Guesses::default(),
             live: LiveView::default(),
-            history: Mutex::new(History::new()),
+            history: Arc::default(),
             ready: Mutex::default(),
         }
     }
 
-    /// Returns the state of a server at `address`. The tokens are read from their files in
-    /// `state_dir`; a missing file is created.
-    pub(super) fn new(
-        address: SocketAddr,
-        state_dir: &Path,
-        process: Arc<dyn Administered>,
-    ) -> Result<Site, TokenError> {
+    /// Returns the state of a server at `address`. The tokens are read from their files in the
+    /// state directory; a missing file is created.
+    pub(super) fn new(address: SocketAddr, dashboard: &Dashboard) -> Result<Site, TokenError> {
+        let admin_token = Token::load_or_make(&dashboard.state_dir.join(ADMIN_TOKEN))?;
+        *dashboard.admin_token.lock() = Some(SecretText::new(admin_token.text().to_string()));
         Ok(Site {
             address,
-            admin_token: Token::load_or_make(&state_dir.join(ADMIN_TOKEN))?,
-            metrics_token: Token::load_or_make(&state_dir.join(METRICS_TOKEN))?,
-            ..Site::local(process)
+            admin_token,
+            metrics_token: Token::load_or_make(&dashboard.state_dir.join(METRICS_TOKEN))?,
+            logins: Arc::clone(&dashboard.logins),
+            history: Arc::clone(&dashboard.history),
+            ..Site::local(Arc::clone(&dashboard.process))
         })
     }
 }

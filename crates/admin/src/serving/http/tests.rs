@@ -3,6 +3,8 @@
 mod access;
 mod api;
 mod bounds;
+mod failures;
+mod upgrades;
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -15,7 +17,7 @@ use tokio::net::TcpListener;
 use super::connections::HttpListener;
 use super::site::Site;
 use super::token::Token;
-use super::{listen_for_onion, serve_on};
+use super::{Dashboard, listen_for_onion, serve_on};
 use crate::serving::tests::SampleProcess;
 
 /// The token of `metrics_token_file`.
@@ -138,7 +140,7 @@ fn while_served<T: Send + 'static>(asking: impl FnOnce(&Served) -> T + Send + 's
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback is there");
         let address = listener.local_addr().expect("it is bound");
         let source = Arc::new(SampleProcess::default());
-        let site = Site::new(address, directory.path(), Arc::clone(&source) as _);
+        let site = Site::new(address, &Dashboard::new(Arc::clone(&source) as _, directory.path()));
         let site = Arc::new(Site {
             hosts: vec!["proxy.example".to_owned()],
             shared_metrics_token: Token::parse(SHARED_TOKEN).map(Arc::new),

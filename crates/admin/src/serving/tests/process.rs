@@ -11,7 +11,7 @@ use rustbalance_types::sync::Mutex;
 use super::sample;
 use crate::{
     AdminCommand, AdminError, AdminErrorKind, Administered, BackendRequest, CircuitId,
-    LevelRefused, TurboCommand, VaultAnswer, VaultCommand, Verdict, VerdictRequest,
+    LevelRefused, ProcessTotals, TurboCommand, VaultAnswer, VaultCommand, Verdict, VerdictRequest,
 };
 
 /// The one circuit that is open.
@@ -22,11 +22,18 @@ const OPEN: CircuitId = CircuitId { instance: 1, serial: 42 };
 pub(crate) struct SampleProcess {
     pub(crate) commands: Mutex<Vec<String>>,
     pub(crate) has_log: bool,
+    pub(crate) introductions: Mutex<u64>,
 }
 
 impl Administered for SampleProcess {
     fn status(&self) -> FullStatus {
         sample()
+    }
+
+    fn totals(&self) -> ProcessTotals {
+        let mut totals = ProcessTotals::default();
+        totals.process.introductions = *self.introductions.lock();
+        totals
     }
 
     fn descriptors(&self) -> Vec<PublishedStatus> {

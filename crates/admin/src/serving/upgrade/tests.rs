@@ -91,6 +91,8 @@ impl Succession for Old {
         Ok(Vec::new())
     }
 
+    fn keep_dashboard_stream(&self, _: UnixStream) {}
+
     fn keep_controllers_stream(&self, _: UnixStream) {}
 
     fn end_predecessor(&self) -> BoxFuture<'static, ()> {

@@ -41,6 +41,8 @@ pub(crate) struct HandOverHandler {
     links: LentLinks,
     /// The values of `is_bound` with which the new process has called [`Self::export_services`].
     exported: Mutex<BTreeSet<bool>>,
+    /// The connection on which the new process waits for the dashboard's logins and counts.
+    pub(crate) dashboard_stream: Mutex<Option<UnixStream>>,
     /// Signals that an upgrade has failed, and that this process continues.
     resumed: watch::Sender<()>,
 }
@@ -110,6 +112,12 @@ impl Succession for HandOverHandler {
         }
     }
 
+    fn keep_dashboard_stream(&self, stream: UnixStream) {
+        if self.process.lifecycle.state().is_handing_over() {
+            *self.dashboard_stream.lock() = Some(stream);
+        }
+    }
+
     fn end_predecessor(&self) -> BoxFuture<'static, ()> {
         old_streams::end_for_upgrade(self.predecessor.clone(), self.process.lifecycle.clone())
             .boxed()
@@ -168,6 +176,7 @@ impl HandOverHandler {
             predecessor,
             links: LentLinks::new(process),
             exported: Mutex::default(),
+            dashboard_stream: Mutex::default(),
             resumed: watch::Sender::new(()),
         }
     }
@@ -241,6 +250,7 @@ impl HandOverHandler {
         // Close the circuits that the new process has built on this process's links.
         handover::remove_guests();
         *self.process.controllers.new_process.lock() = None;
+        *self.dashboard_stream.lock() = None;
         // The new process may have changed the authorized clients: read them before the next
         // descriptor is built.
         clients::read_all(registry);

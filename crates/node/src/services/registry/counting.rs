@@ -4,9 +4,10 @@
 //! A generation leaves under the lock of [`EndedCounts`], and every sum is taken under it. A sum
 //! therefore has each generation exactly once.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use rustbalance_admin::VisitTotals;
 use rustbalance_config::{DASHBOARD_SERVICE, DASHBOARD_SOCKET};
 
 use super::{ServiceRegistry, ServiceShared};
@@ -36,7 +37,7 @@ impl ServiceRegistry {
         counts.add_totals(&service.service, &service.publisher.borrow());
         if self.all().iter().any(|shared| lineage(shared) == lineage(service)) {
             ended.generations.insert(lineage(service), counts);
-        } else if !is_dashboard(service) {
+        } else if !service.is_dashboard() {
             ended.services.add(&counts.visits(&service.proxy));
         }
     }
@@ -58,11 +59,21 @@ impl ServiceRegistry {
         let ended = self.ended.lock();
         let mut visits = ended.services.clone();
         for (service, counts) in self.sums(&ended).values() {
-            if !is_dashboard(service) {
+            if !service.is_dashboard() {
                 visits.add(&counts.visits(&service.proxy));
             }
         }
         visits
+    }
+
+    /// Returns the totals of each address that has a generation, also one that only drains.
+    pub(crate) fn totals_by_address(&self) -> BTreeMap<String, VisitTotals> {
+        let mut totals = BTreeMap::<String, VisitTotals>::new();
+        for (service, counts) in self.sums(&self.ended.lock()).values() {
+            let more = counts.visits(&service.proxy).totals;
+            totals.entry(service.onion.clone()).or_default().combine(&more, u64::saturating_add);
+        }
+        totals
     }
 
     /// Returns one generation of each service and the sum of all its generations, by [`lineage`].
@@ -86,8 +97,10 @@ fn lineage(service: &ServiceShared) -> usize {
     Arc::as_ptr(&service.proxy).addr()
 }
 
-/// Whether this is the dashboard's own onion service, whose only client is the operator.
-fn is_dashboard(service: &ServiceShared) -> bool {
-    service.name() == DASHBOARD_SERVICE
-        && service.proxy.status().iter().any(|backend| backend.address.ends_with(DASHBOARD_SOCKET))
+impl ServiceShared {
+    /// Whether this is the dashboard's own onion service, whose only client is the operator.
+    pub(crate) fn is_dashboard(&self) -> bool {
+        self.name() == DASHBOARD_SERVICE
+            && self.proxy.status().iter().any(|backend| backend.address.ends_with(DASHBOARD_SOCKET))
+    }
 }

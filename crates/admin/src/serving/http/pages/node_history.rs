@@ -28,11 +28,13 @@ pub(super) struct NodeRowKey {
     duplicate: usize,
 }
 
-/// A member, or a node that is away.
+/// A member, a node that is away, or a node that an island remembers.
 pub(super) struct NodeRow<'a> {
     pub(super) key: NodeRowKey,
-    /// `None` if the node is away.
+    /// `None` if the node is away or only remembered.
     pub(super) member: Option<&'a NodeStatus>,
+    /// Whether the node is only remembered, so that its condition is unknown.
+    is_remembered: bool,
 }
 
 /// The last hour of each node. A minute without a sample is `None`; the current minute is last.
@@ -61,23 +63,35 @@ impl NodeRow<'_> {
     /// Returns the nodes of `cluster` by name, so that a restarted node keeps its place.
     pub(super) fn all(cluster: &ClusterStatus) -> Vec<NodeRow<'_>> {
         let members = cluster.members.iter().map(|member| (&member.node, Some(member)));
-        let absent = cluster.away.iter().chain(&cluster.lost).map(|name| (name, None));
+        let absent = cluster
+            .away
+            .iter()
+            .chain(&cluster.lost)
+            .chain(&cluster.remembered)
+            .map(|name| (name, None));
+        let is_remembered = !cluster.remembered.is_empty();
         let mut rows: Vec<NodeRow<'_>> = Vec::new();
         for (name, member) in members.chain(absent).take(PAGES_NODES_MAX) {
             let duplicate = rows.iter().filter(|row| row.key.name == *name).count();
-            rows.push(NodeRow { key: NodeRowKey { name: name.clone(), duplicate }, member });
+            rows.push(NodeRow {
+                key: NodeRowKey { name: name.clone(), duplicate },
+                member,
+                is_remembered,
+            });
         }
         rows.sort_by(|left, right| left.key.cmp(&right.key));
         rows
     }
 
-    pub(super) fn condition(&self) -> NodeCondition {
-        match self.member.filter(|member| member.state != NodeState::Suspect) {
+    /// Returns the node's condition, if it is known.
+    pub(super) fn condition(&self) -> Option<NodeCondition> {
+        Some(match self.member.filter(|member| member.state != NodeState::Suspect) {
+            None if self.is_remembered => return None,
             None => NodeCondition::Gone,
             Some(member) if member.flooded => NodeCondition::Flooded,
             Some(member) if member.named => NodeCondition::Published,
             Some(_) => NodeCondition::Standby,
-        }
+        })
     }
 }
 
@@ -103,8 +117,8 @@ impl NodeHistory {
     ) -> VecDeque<Option<NodeCondition>> {
         let mut minutes = self.0.get(&row.key).cloned().unwrap_or_default();
         advance(&mut minutes, new_minutes);
-        let condition = row.condition();
-        if let Some(current) = minutes.back_mut()
+        if let Some(condition) = row.condition()
+            && let Some(current) = minutes.back_mut()
             && (condition.is_fault() || !current.is_some_and(NodeCondition::is_fault))
         {
             *current = Some(condition);

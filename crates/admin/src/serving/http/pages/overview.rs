@@ -42,7 +42,7 @@ pub(super) fn section(view: &PageView<'_>, csrf: &str, now: SystemTime) -> Marku
                         @for row in &rows {
                             li {
                                 (name(row, publisher))
-                                (condition(row))
+                                (condition(row, &cluster.node))
                                 (timeline::strip(&view.history.node_minutes(row, now)))
                             }
                         }
@@ -168,9 +168,13 @@ fn name(row: &NodeRow<'_>, publisher: Option<&NodeStatus>) -> Markup {
 }
 
 /// Renders a node's condition. A node with a remark is never green.
-fn condition(row: &NodeRow<'_>) -> Markup {
+fn condition(row: &NodeRow<'_>, own_name: &str) -> Markup {
+    let Some(condition) = row.condition() else {
+        let word = if row.key.name == own_name { "this node, no quorum" } else { "unknown" };
+        return html! { p { (state_label(StateGrade::Warn, word)) } };
+    };
     let remark = remark(row);
-    let grade = match row.condition() {
+    let grade = match condition {
         NodeCondition::Gone => StateGrade::Bad,
         _ if remark.is_some() => StateGrade::Warn,
         NodeCondition::Published => StateGrade::Good,
@@ -178,7 +182,7 @@ fn condition(row: &NodeRow<'_>) -> Markup {
     };
     html! {
         p {
-            (state_label(grade, row.condition().word()))
+            (state_label(grade, condition.word()))
             @if let Some(remark) = remark { " " span .quiet { "(" (remark) ")" } }
         }
     }

@@ -12,7 +12,7 @@ use super::parts::table_head;
 use super::view::PageView;
 use super::words::{
     StateGrade, UNKNOWN, byte_rate, bytes, count, count_or_unknown, label, plural, state_label,
-    time_until, truncate,
+    time_of_day, time_until, truncate,
 };
 use crate::limits;
 
@@ -105,7 +105,7 @@ pub(super) fn attack_signs(view: &PageView<'_>) -> Markup {
         Sign { title, number: count(number), high: number > normal_max }
     };
     let signs = [
-        introductions_sign(series),
+        introductions_sign(&series),
         sign("Failed decryptions", SeriesKind::FailedDecryptions, bad_introductions_max),
         sign("Replays", SeriesKind::Replays, bad_introductions_max),
         sign("Circuits closed for memory", SeriesKind::ClosedForMemory, 0),
@@ -260,9 +260,8 @@ fn event_entry(event: &EventStatus) -> Markup {
         "warn" => (StateGrade::Warn, "warning"),
         _ => (StateGrade::Plain, "info"),
     };
-    let (day, time) = event.at.split_once('T').unwrap_or(("", &event.at));
     html! {
-        time datetime=(event.at) title=(day) { (time.trim_end_matches('Z')) }
+        time datetime=(event.at) title=(event.at) { (time_of_day(&event.at)) }
         (state_label(grade, word))
         p {
             @if let Some(service) = &event.service { b { (service) } " " }

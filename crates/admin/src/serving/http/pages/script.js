@@ -7,7 +7,8 @@ root.classList.add("script");
 // ---------- the login page: the token comes in the address, after the `#`, which is never sent
 
 const login = document.getElementById("login");
-const token = new URLSearchParams(location.hash.slice(1)).get("token");
+const tokenInAddress = () => new URLSearchParams(location.hash.slice(1)).get("token");
+const token = tokenInAddress();
 if (token !== null) {
   history.replaceState(null, "", location.pathname);
 }
@@ -15,6 +16,10 @@ if (login && token) {
   login.elements.token.value = token;
   login.submit();
 }
+// A browser loads nothing for a link that differs from the open page only after the `#`.
+addEventListener("hashchange", () => {
+  if (tokenInAddress() !== null) location.reload();
+});
 
 // ---------- the dashboard
 
@@ -96,12 +101,13 @@ function patchChildren(parent, fresh) {
 
 const live = document.getElementById("live");
 const connection = document.getElementById("connection");
+const meta = (name) => document.querySelector(`meta[name=${name}]`);
 
 /** After each change of the page: CSRF tokens, the style of `Apply`, and that regions which scroll
     can be reached by keyboard. */
 function complete() {
   turbo()?.number.form.toggleAttribute("data-changed", isTurboChanged());
-  const csrf = document.querySelector("meta[name=csrf]").content;
+  const csrf = meta("csrf").content;
   for (const field of document.querySelectorAll("input[name=csrf]")) field.value = csrf;
   for (const region of live.querySelectorAll(".scroll")) {
     const scrolls = region.scrollWidth > region.clientWidth ||
@@ -135,45 +141,131 @@ function keepInPlace(update) {
   live.style.translate = `${before.x - after.x}px ${before.y - after.y}px`;
 }
 
-/** Until the server is asked again after it has refused. */
-const RETRY_MS = 10_000;
+// ---------- the stream of updates
 
+/** The figures are old after so long without an update. The server sends one each second. */
+const OLD_MS = 5_000;
+
+/** A silent request or stream is replaced after so long. Through Tor, a new one can take seconds. */
+const SILENCE_MS = 30_000;
+
+/** Until the next try after a failure. */
+const RETRY_MS = 1_000;
+
+/** How long the notice of a successful action stays. */
+const NOTICE_MS = 10_000;
+
+/** Why no update comes. */
+const SILENT = "RustBalance does not answer; trying again.";
+const NO_STREAM = "RustBalance is stopping, or too many pages are open; trying again.";
+const CONNECTING = "Connecting again.";
+const LOGGED_OUT = "Your login has ended.";
+
+const title = document.title;
 let events = null;
+let cause = SILENT;
+let updatedAt = new Date();
+let isOld = false;
+let wasFormHeld = false;
+let oldTimer, retryTimer;
+/** Aborts the request that is under way. */
+let asking = null;
 
-/** Listen while the page can be seen; a hidden page costs the server nothing. */
+function disconnect() {
+  clearTimeout(retryTimer);
+  asking?.abort();
+  events?.close();
+  events = null;
+}
+
+function retryAfter(ms) {
+  clearTimeout(retryTimer);
+  retryTimer = setTimeout(reconnect, ms);
+}
+
+function expectUpdate() {
+  clearTimeout(oldTimer);
+  oldTimer = setTimeout(() => showOld(true), OLD_MS);
+}
+
+/** Open the stream of updates. */
 function listen() {
-  if (document.hidden) {
-    events?.close();
-    events = null;
-    return;
-  }
-  if (events) return;
   events = new EventSource("/events");
+  retryAfter(SILENCE_MS);
   events.addEventListener("live", (event) => {
-    say("Live");
+    [cause, updatedAt] = [SILENT, new Date()];
+    showOld(false);
+    expectUpdate();
+    retryAfter(SILENCE_MS);
     // Nothing changes between the two halves of a click. The next event has the whole page again.
     if (live.matches(":active")) return;
     const fresh = document.createElement("template");
     fresh.innerHTML = event.data;
     keepInPlace(() => {
+      if (performance.now() > NOTICE_MS) document.querySelector("#notice:not(.bad)")?.remove();
       patchChildren(live, fresh.content);
       complete();
     });
   });
   events.addEventListener("error", () => {
-    // The browser tries again by itself, unless the server refused: the login has ended, or too
-    // many pages are open.
-    const isRefused = events?.readyState === EventSource.CLOSED;
-    say(isRefused ? "Not live: load this page again" : "Connection lost; trying again");
-    if (isRefused) {
-      events = null;
-      setTimeout(listen, RETRY_MS);
-    }
+    if (cause === CONNECTING) cause = NO_STREAM;
+    disconnect();
+    say(connection, "");
+    retryAfter(RETRY_MS);
   });
 }
 
-function say(text) {
-  if (connection.textContent !== text) connection.textContent = text;
+/** Listen again. Meanwhile another tab may have logged in or out, or another process may serve. */
+async function reconnect() {
+  disconnect();
+  retryAfter(SILENCE_MS);
+  const { signal } = asking = new AbortController();
+  // `undefined` without an answer, and `null` without a login. A reverse proxy's error is no answer.
+  const session = await fetch("/session", { signal })
+    .then((answer) => answer.ok ? answer.json() : undefined).catch(() => undefined);
+  if (signal.aborted) return;
+  if (!session) cause = session === null ? LOGGED_OUT : SILENT;
+  else if (cause !== NO_STREAM) cause = CONNECTING;
+  if (isOld || cause === LOGGED_OUT) showOld(true);
+  if (!session) return retryAfter(RETRY_MS);
+  if (session.assets !== meta("assets").content) return location.reload();
+  meta("csrf").content = session.csrf;
+  complete();
+  listen();
+}
+
+/** Say that the figures are old and why, or that they are live. */
+function showOld(value) {
+  isOld = value;
+  wasFormHeld &&= isOld;
+  root.classList.toggle("old", isOld);
+  document.title = isOld ? `Old figures · ${title}` : title;
+  say(connection, isOld ? "" : "Live");
+  const held = wasFormHeld ? " Your command was not sent." : "";
+  const text = `Last update: ${updatedAt.toISOString().slice(11, 19)} UTC. ${cause}`;
+  say(document.getElementById("old-cause"), isOld ? text + held : "");
+  document.getElementById("old-login").hidden = cause !== LOGGED_OUT;
+}
+
+function say(element, text) {
+  if (element.textContent !== text) element.textContent = text;
+}
+
+/** Send no command to a process that does not answer: a hung one could carry it out much later. */
+function holdForm(event) {
+  if (!isOld || cause !== SILENT) return;
+  event.preventDefault();
+  wasFormHeld = true;
+  showOld(true);
+}
+
+/** Listen while the page can be seen; a hidden page costs the server nothing. */
+function followVisibility(connect) {
+  disconnect();
+  clearTimeout(oldTimer);
+  if (document.hidden) return say(connection, "");
+  expectUpdate();
+  connect();
 }
 
 // ---------- the switch
@@ -226,9 +318,13 @@ if (live) {
   // Opened details can show a region that scrolls. The event does not bubble.
   live.addEventListener("toggle", complete, true);
   live.addEventListener("input", changeTurbo);
-  // The number follows the slider here, and can lie beyond the slider's end.
-  live.addEventListener("formdata", (event) => event.formData.delete("slider"));
-  document.addEventListener("visibilitychange", listen);
+  live.addEventListener("formdata", (event) => {
+    // Here the number follows the slider and can lie beyond its end, and the switch follows both.
+    event.formData.delete("slider");
+    event.formData.delete("was_off");
+  });
+  document.addEventListener("submit", holdForm);
+  document.addEventListener("visibilitychange", () => followVisibility(reconnect));
   complete();
-  listen();
+  followVisibility(listen);
 }

@@ -48,10 +48,10 @@ fn section(
             details open[is_open] {
                 summary { (heading(view, service, index)) }
                 @if let Some(reason) = &service.reason { p .reason { (truncate(reason)) } }
-                @if let Some(series) = view.history.service_series(&service.name)
+                @if let Some(series) = view.history.service_series(&service.onion)
                     && services.len() > 1 {
                     (last_served(&service.answers, now))
-                    div .charts { (charts::charts_and_table(series)) }
+                    div .charts { (charts::charts_and_table(&series)) }
                 }
                 div .wide { (backends::section(service, csrf, now)) }
                 div .columns {
@@ -75,20 +75,22 @@ fn last_served(answers: &AnswersStatus, now: SystemTime) -> Markup {
 
 /// Renders a service's heading, which stays visible while the service's section is collapsed.
 fn heading(view: &PageView<'_>, service: &ServiceStatus, index: usize) -> Markup {
-    let serving =
-        service.instances.iter().filter(|instance| instance.state == InstanceState::Serving);
-    let staying =
-        service.instances.iter().filter(|instance| instance.state != InstanceState::Draining);
+    let in_state = |state| service.instances.iter().filter(|each| each.state == state).count();
+    let leaving = in_state(InstanceState::Draining);
+    let staying = service.instances.len() - leaving;
     let streams = service.instances.iter().filter_map(|instance| instance.streams_open).sum();
     let rates = service
         .instances
         .iter()
-        .map(|instance| view.history.instance_rates(&service.name, instance.id));
+        .map(|instance| view.history.instance_rates(&service.onion, instance.id));
     let bytes_out = rates.filter_map(|rate| rate.bytes_out).sum();
     html! {
         h2 id={ "service-" (index) } { (service.name) }
         (label(service_label(service.state, !service.serving.serves())))
-        span .fact { (serving.count()) "/" (plural(staying.count() as u64, "instance")) }
+        span .fact {
+            (in_state(InstanceState::Serving)) "/" (plural(staying as u64, "instance"))
+            @if leaving > 0 { ", " (leaving) "\u{a0}leaving" }
+        }
         span .fact { (plural(streams, "stream")) }
         span .fact { (byte_rate(Some(bytes_out))) " to clients" }
         @if view.status.services.len() > 1 { code .fact { (service.onion) } }
@@ -228,7 +230,7 @@ fn instance_row(
     instance: &InstanceStatus,
     csrf: &str,
 ) -> Markup {
-    let rates = view.history.instance_rates(&service.name, instance.id);
+    let rates = view.history.instance_rates(&service.onion, instance.id);
     let engine = engine_word(view.status, instance.engine);
     html! {
         tr data-key=(instance.id) {

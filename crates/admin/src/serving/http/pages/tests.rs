@@ -10,11 +10,12 @@ use rustbalance_status::hsdirs::PublishedStatus;
 use rustbalance_status::{EventStatus, FullStatus, testing};
 use serde_json::{Value, json};
 
+use super::WithoutScript::{Reloads, ShowsFields};
 use super::view::PageView;
 use super::{
-    ActionNotice, Confirmation, History, SCRIPT, STYLE, confirm, dashboard, live, login, watch,
+    ActionNotice, Confirmation, History, SCRIPT, STYLE, confirm, dashboard, live, login, refusal,
 };
-use crate::limits;
+use crate::{ProcessTotals, VisitTotals, limits};
 
 /// Ends every context of HTML that it could stand in.
 const HOSTILE: &str = "\"'><script>alert(1)</script><!-- &amp; </title></textarea>";
@@ -91,7 +92,7 @@ fn dashboard_of(text: &str, services: usize) -> String {
     let view =
         PageView { status: &status, published: &published, history: &history, events: &[event] };
     let notice = ActionNotice::Refused(text.to_owned());
-    dashboard(&view, text, Some(&notice)).into_string()
+    dashboard(&view, text, Some(&notice), Reloads).into_string()
 }
 
 /// Every page, with every text from outside being this.
@@ -103,6 +104,7 @@ fn pages(text: &str) -> Vec<String> {
         dashboard_of(text, 5),
         login(Some(text)).into_string(),
         login(None).into_string(),
+        refusal(text).into_string(),
         confirm(&question, text).into_string(),
     ]
 }
@@ -176,7 +178,7 @@ fn live_updates_hold_no_csrf_token_and_are_the_dashboards_content() {
     let view = PageView { status: &status, published: &[], history: &history, events: &[] };
     let inner = live(&view);
     assert!(inner.contains("name=\"csrf\" value=\"\""), "{inner}");
-    let page = dashboard(&view, "t0ken", None).into_string();
+    let page = dashboard(&view, "t0ken", None, Reloads).into_string();
     assert!(
         page.contains(&inner.replace("name=\"csrf\" value=\"\"", "name=\"csrf\" value=\"t0ken\""))
     );
@@ -186,10 +188,10 @@ fn live_updates_hold_no_csrf_token_and_are_the_dashboards_content() {
 fn only_the_page_that_hides_its_fields_reloads_itself() {
     let (status, history) = (status("plain", 1), History::new());
     let view = PageView { status: &status, published: &[], history: &history, events: &[] };
-    let page = dashboard(&view, "t0ken", None).into_string();
+    let page = dashboard(&view, "t0ken", None, ShowsFields).into_string();
     assert!(!page.contains("http-equiv") && !page.contains("class=\"reloads"), "{page}");
-    assert!(page.contains("<a href=\"/watch\">every 30 s</a>"), "{page}");
-    let page = watch(&view, "t0ken").into_string();
+    assert!(page.contains("<a href=\"/\">Reload every 30 s</a>"), "{page}");
+    let page = dashboard(&view, "t0ken", None, Reloads).into_string();
     assert!(page.contains("<noscript><meta http-equiv=\"refresh\" content=\"30\">"), "{page}");
     assert!(page.contains("class=\"reloads\""), "{page}");
     assert!(STYLE.contains("html:not(.script) .reloads .controls { display: none; }"));
@@ -217,7 +219,7 @@ fn a_process_that_just_starts_has_a_dashboard() {
         "links": [], "services": [] });
     let status = testing::status(status);
     let view = PageView { status: &status, published: &[], history: &History::new(), events: &[] };
-    let page = dashboard(&view, "t0ken", None).into_string();
+    let page = dashboard(&view, "t0ken", None, Reloads).into_string();
     assert!(page.contains("No service yet"), "{page}");
     assert!(!page.contains("/actions/turbo"), "the number cannot change: {page}");
 }
@@ -249,6 +251,7 @@ fn a_page_shows_a_bounded_number_of_events() {
     let view = PageView { status: &status, published: &[], history: &history, events: &events };
     let page = live(&view);
     assert_eq!(page.matches("<time").count(), limits::PAGES_EVENTS_MAX);
+    assert_eq!(page.matches(">00:00:00\u{a0}UTC</time>").count(), limits::PAGES_EVENTS_MAX);
     assert!(page.contains("data-key=\"999\"") && !page.contains("data-key=\"899\""));
     assert!(!page.contains(&"x".repeat(limits::PAGES_TEXT_CHARS_MAX + 1)));
 }
@@ -260,14 +263,17 @@ fn charts_show_what_was_noted() {
     let begin = SystemTime::UNIX_EPOCH + Duration::from_secs(1_800_000_000);
     for tick in 0..60 {
         for instance in &mut status.services[0].instances {
-            instance.introductions_total = Some(tick * 10);
             instance.bytes_out_total = Some(tick * 5_000_000);
         }
-        history.note(begin + Duration::from_secs(tick * 10), &status);
+        let (introductions, bytes_out) = (tick * 30, tick * 15_000_000);
+        let process = VisitTotals { introductions, bytes_out, ..VisitTotals::default() };
+        let totals = ProcessTotals { process, services: [("plain".to_owned(), process)].into() };
+        history.note(begin + Duration::from_secs(tick * 10), &status, &totals);
     }
     let view = PageView { status: &status, published: &[], history: &history, events: &[] };
     let page = live(&view);
-    assert!(page.contains("<b>180</b>\u{a0}/min"), "3 instances, 6 notes of 10: {page}");
+    assert!(page.contains("<b>180</b>\u{a0}/min"), "6 samples of 30: {page}");
+    assert!(page.contains("0 to 5</th><td class=\"n\">450.0\u{a0}MB<"), "{page}");
     assert!(page.contains("<b>1.5\u{a0}MB/s</b> to clients"), "{page}");
     assert!(page.contains("<td class=\"n\">500.0\u{a0}kB/s</td>"), "{page}");
 }

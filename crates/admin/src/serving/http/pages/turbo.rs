@@ -37,7 +37,7 @@ pub(super) fn section(status: &FullStatus, csrf: &str) -> Markup {
                 @match status.services.len() {
                     0 => p .line { b { "Status:" } " No service yet." },
                     1..=STATUS_LINES_MAX => @for service in &status.services {
-                        (status_line(service))
+                        (status_line(service, status.services.len() > 1))
                     },
                     _ => (grouped_lines(&status.services)),
                 }
@@ -65,6 +65,9 @@ fn controls(turbo: &TurboStatus, csrf: &str) -> Markup {
                 div .number {
                     label for="turbo-instances" { "Number of Instances:" }
                     input type="hidden" name="shown" value=(turbo.instances);
+                    @if !turbo.enabled {
+                        input #turbo-was-off type="hidden" name="was_off" value="yes";
+                    }
                     div .slider {
                         input #turbo-slider type="range" name="slider" min="1" max=(slider_end)
                             value=(turbo.instances) autocomplete="off"
@@ -144,15 +147,20 @@ fn state_boxes(status: &FullStatus) -> Markup {
 }
 
 /// Renders the status line of a service: its summary text, and a button that copies the onion
-/// address.
-fn status_line(service: &ServiceStatus) -> Markup {
+/// address. The line begins with the service's name if there are `several`.
+fn status_line(service: &ServiceStatus, several: bool) -> Markup {
     let (text, address) = match service.summary.split_once(&service.onion) {
         Some((text, _)) if !service.onion.is_empty() => (text, Some(&service.onion)),
         _ => (&*service.summary, None),
     };
     html! {
         p .line data-key=(service.name) {
-            b { "Status:" } " " (text)
+            b {
+                @if service.dashboard { "This dashboard:" }
+                @else if several { (service.name) ":" }
+                @else { "Status:" }
+            }
+            " " (text)
             @if let Some(address) = address {
                 code { (address) }
                 " " button .plain.copy type="button" data-copy=(address) { "Copy address" }

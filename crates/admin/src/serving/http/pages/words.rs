@@ -49,6 +49,12 @@ pub(super) fn duration(time: Duration) -> String {
     format_seconds(time.as_secs()).replace(' ', NBSP)
 }
 
+/// Formats the time of day of the RFC 3339 timestamp `at`: `12:00:05 UTC`.
+pub(super) fn time_of_day(at: &str) -> String {
+    let time = at.split_once('T').map_or(at, |(_, time)| time);
+    format!("{}{NBSP}UTC", time.trim_end_matches('Z'))
+}
+
 /// Formats the time since the RFC 3339 timestamp `at`: `12 min ago`.
 pub(super) fn ago(at: &str, now: SystemTime) -> String {
     let Some(at) = clock::unix_seconds(at) else { return UNKNOWN.to_owned() };

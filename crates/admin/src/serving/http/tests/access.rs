@@ -76,7 +76,10 @@ fn a_browser_logs_in_acts_with_its_csrf_token_and_is_out_after_the_logout() {
         let page = served.ask("GET /", &[&cookie], "");
         assert_eq!((page.status, page.header("location")), (303, Some("/login")));
         assert_eq!(served.ask("GET /api/v1/status", &[&cookie], "").status, 401);
-        assert_eq!(turbo(&format!("&csrf={csrf}")).header("location"), Some("/login"));
+        assert_eq!(turbo(&format!("&csrf={csrf}")).header("location"), Some("/login?unchanged"));
+        assert!(served.ask("GET /login?unchanged", &[], "").body.contains("Nothing has changed"));
+        assert!(!served.ask("GET /login", &[], "").body.contains("Nothing has changed"));
+        assert_eq!(served.ask("GET /session", &[&cookie], "").body, "null");
     });
 }
 
@@ -94,12 +97,14 @@ fn the_slider_counts_unless_a_number_was_typed() {
 }
 
 #[test]
-fn the_page_that_reloads_itself_needs_a_login() {
+fn the_dashboard_needs_a_login_and_reloads_itself_unless_it_shows_fields() {
     while_served(|served| {
-        assert_eq!(served.ask("GET /watch", &[], "").header("location"), Some("/login"));
         let (cookie, _) = served.log_in();
-        let page = served.ask("GET /watch", &[&cookie], "").body;
-        assert!(page.contains("http-equiv=\"refresh\""), "{page}");
+        for (what, reloads) in [("GET /", true), ("GET /watch", true), ("GET /turbo", false)] {
+            assert_eq!(served.ask(what, &[], "").header("location"), Some("/login"));
+            let page = served.ask(what, &[&cookie], "").body;
+            assert_eq!(page.contains("http-equiv=\"refresh\""), reloads, "{what}: {page}");
+        }
     });
 }
 

@@ -1,138 +1,139 @@
-//! Tests of the history: bounded, and right when counters go back.
+//! Tests of the history: bounded, and in agreement with what was counted.
 
 use std::time::{Duration, SystemTime};
 
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
 use rustbalance_status::{FullStatus, testing};
 use serde_json::json;
 
-use super::{History, InstanceRates, MINUTES_MAX, SeriesCounts, SeriesKind};
-
-/// Services by name with their instances: number, introductions, bytes to clients, CPU time.
-type Services<'a> = &'a [(&'a str, &'a [(u16, u64, u64, u64)])];
-
-/// A status that counts this.
-fn status(services: Services<'_>) -> FullStatus {
-    let instance = |&(id, introductions, bytes_out, _): &(u16, u64, u64, u64)| {
-        json!({ "id": id, "engine": "arti", "core": id, "state": "serving", "intro_points": 3,
-            "introductions_total": introductions, "bytes_out_total": bytes_out })
-    };
-    let core = |&(id, _, _, cpu_ms): &(u16, u64, u64, u64)| json!({ "core": id, "cpu_ms": cpu_ms });
-    let cores = services.iter().flat_map(|(_, instances)| instances.iter().map(core));
-    let service = |(name, instances): &(&str, &[(u16, u64, u64, u64)])| {
-        json!({ "name": name, "onion": "", "state": "ready", "reason": null, "summary": "",
-            "instances": instances.iter().map(instance).collect::<Vec<_>>(),
-            "descriptors": [], "backends": [] })
-    };
-    let status = json!({ "version": "1", "turbo": true, "io": "uring", "clock_skew_ms": null,
-        "cores": cores.collect::<Vec<_>>(),
-        "links": [], "services": services.iter().map(service).collect::<Vec<_>>() });
-    testing::status(status)
-}
+use super::{History, INTERVALS_MAX, InstanceRates, SeriesKind};
+use crate::{ProcessTotals, VisitTotals};
 
 /// So many seconds after some full minute.
 fn at(seconds: u64) -> SystemTime {
     SystemTime::UNIX_EPOCH + Duration::from_secs(1_800_000_000 + seconds)
 }
 
+/// Notes the introductions of the process, and of each service by its address.
+fn note(history: &mut History, seconds: u64, process: u64, services: &[(&str, u64)]) {
+    let totals = |introductions| VisitTotals { introductions, ..VisitTotals::default() };
+    let services = services.iter().map(|(onion, count)| ((*onion).to_owned(), totals(*count)));
+    let totals = ProcessTotals { process: totals(process), services: services.collect() };
+    history.note(at(seconds), &FullStatus::default(), &totals);
+}
+
+/// Notes a service with one instance, which has sent so many bytes and used so much CPU time.
+fn note_instance(history: &mut History, seconds: u64, engine: &str, bytes: u64, cpu_ms: u64) {
+    let instance = json!({ "engine": engine, "core": 0, "bytes_out_total": bytes });
+    let status = testing::status(json!({ "cores": [{ "core": 0, "cpu_ms": cpu_ms }],
+        "services": [{ "onion": "a", "instances": [instance] }] }));
+    let services = [("a".to_owned(), VisitTotals::default())].into();
+    history.note(at(seconds), &status, &ProcessTotals { services, ..ProcessTotals::default() });
+}
+
+fn introductions(history: &History) -> u64 {
+    history.process_series().sum(SeriesKind::Introductions)
+}
+
 #[test]
 fn a_day_is_as_large_as_an_hour() {
     let mut history = History::new();
     for tick in 0..24 * 360 {
-        history.note(at(tick * 10), &status(&[("main", &[(0, tick, 0, 0)])]));
+        note(&mut history, tick * 10, tick, &[("a", tick)]);
     }
-    let series = history.service_series("main").expect("it was noted");
-    assert_eq!(series.minutes.len(), MINUTES_MAX);
-    assert_eq!(history.process_series().minutes.len(), MINUTES_MAX);
+    assert_eq!(history.process.0.len() as u64, INTERVALS_MAX);
+    assert_eq!(history.services["a"].intervals.0.len() as u64, INTERVALS_MAX);
+    let series = history.service_series("a").expect("it was noted");
     assert_eq!(series.minutes().len(), 60);
     assert!(series.minutes().all(|minute| minute.get(SeriesKind::Introductions) == 6));
     assert_eq!(series.usual(SeriesKind::Introductions), Some(6));
 }
 
 #[test]
-fn what_was_counted_before_the_first_note_is_in_no_minute() {
+fn the_last_minute_ends_with_the_latest_sample_and_has_a_services_first_one() {
     let mut history = History::new();
-    history.note(at(0), &status(&[("main", &[(0, 1_000_000, 0, 0)])]));
-    history.note(at(10), &status(&[("main", &[(0, 1_000_003, 0, 0)])]));
-    assert_eq!(history.process_series().sum(SeriesKind::Introductions), 3);
-}
-
-#[test]
-fn counters_that_go_back_add_nothing_and_go_on_from_there() {
-    let mut history = History::new();
-    history.note(at(0), &status(&[("main", &[(0, 100, 0, 0), (1, 900, 0, 0)])]));
-    // Instance 1 leaves, comes back with counters from 0, and serves on.
-    history.note(at(10), &status(&[("main", &[(0, 101, 0, 0)])]));
-    history.note(at(20), &status(&[("main", &[(0, 102, 0, 0), (1, 5, 0, 0)])]));
-    history.note(at(30), &status(&[("main", &[(0, 50, 0, 0), (1, 7, 0, 0)])]));
-    history.note(at(40), &status(&[("main", &[(0, 51, 0, 0), (1, 7, 0, 0)])]));
-    assert_eq!(history.process_series().sum(SeriesKind::Introductions), 1 + 1 + 2 + 1);
+    let last_minute = |history: &History| {
+        let series = [history.process_series(), history.service_series("a").expect("it is noted")];
+        series.map(|series| series.last_minute(SeriesKind::Introductions))
+    };
+    note(&mut history, 5, 0, &[]);
+    for (seconds, expected) in [(15, 45), (65, 45), (75, 0)] {
+        note(&mut history, seconds, 45, &[("a", 45)]);
+        assert_eq!(last_minute(&history), [expected; 2], "after {seconds} s");
+    }
+    assert_eq!(introductions(&history), 45);
 }
 
 #[test]
 fn a_service_that_has_gone_stays_in_the_hour_of_the_process_alone() {
     let mut history = History::new();
-    history.note(at(0), &status(&[("a", &[(0, 0, 0, 0)]), ("b", &[(0, 0, 0, 0)])]));
-    history.note(at(10), &status(&[("a", &[(0, 1, 0, 0)]), ("b", &[(0, 5, 0, 0)])]));
-    history.note(at(20), &status(&[("a", &[(0, 1, 0, 0)])]));
-    assert_eq!(history.process_series().sum(SeriesKind::Introductions), 6);
+    note(&mut history, 10, 6, &[("a", 1), ("b", 5)]);
+    note(&mut history, 20, 6, &[("a", 1)]);
+    assert_eq!(introductions(&history), 6);
     assert!(history.service_series("b").is_none());
-    assert_eq!(history.services.len(), 1);
 }
 
 #[test]
 fn a_clock_that_jumps_neither_loses_nor_repeats_a_count() {
     let mut history = History::new();
-    let times = [0, 10, 4000, 4010, 20, 30, 90, 10_000_000];
-    for (count, seconds) in (0..).zip(times) {
-        history.note(at(seconds), &status(&[("main", &[(0, count, 0, 0)])]));
-        assert!(history.process_series().minutes.len() <= MINUTES_MAX);
+    for (count, seconds) in (1..).zip([4000, 4010, 20, 30, 90]) {
+        note(&mut history, seconds, count, &[]);
+        assert_eq!(introductions(&history), count);
     }
-    let last = SeriesCounts::default().with(SeriesKind::Introductions, 1);
-    assert_eq!(history.process_series().minutes.back(), Some(&last));
-    assert_eq!(
-        history.process_series().sum(SeriesKind::Introductions),
-        1,
-        "the rest is older than an hour"
-    );
+    note(&mut history, 10_000_000, 6, &[]);
+    assert_eq!(introductions(&history), 1, "the rest is older than an hour");
 }
 
 #[test]
-fn the_pace_of_an_instance_is_that_since_the_last_note() {
-    let mut history = History::new();
-    history.note(at(0), &status(&[("main", &[(0, 0, 1000, 500)])]));
-    assert_eq!(history.instance_rates("main", 0), InstanceRates::default());
-    history.note(at(10), &status(&[("main", &[(0, 0, 51_000, 3_000)])]));
-    let pace = history.instance_rates("main", 0);
-    assert_eq!((pace.bytes_out, pace.cpu_percent), (Some(5000), Some(25)));
-    assert_eq!(pace.bytes_in, None, "it is not counted for this instance");
-    assert_eq!(history.instance_rates("main", 7), InstanceRates::default());
-    // Two notes at the same moment: no division by nothing.
-    history.note(at(10), &status(&[("main", &[(0, 0, 52_000, 3_000)])]));
-    assert_eq!(history.instance_rates("main", 0).bytes_out, None);
+fn after_any_upgrades_each_minute_is_that_of_a_process_that_has_served_all_clients() {
+    for seed in 0..20 {
+        let mut rng = StdRng::seed_from_u64(seed);
+        // Each history with the count of its process.
+        let (mut whole, mut new) = ((History::new(), 0), (History::new(), 0));
+        let mut old = None;
+        for seconds in (5..4000).step_by(10) {
+            if rng.random_ratio(1, 50) {
+                old = Some(std::mem::take(&mut new));
+            }
+            for (history, count) in [&mut new].into_iter().chain(&mut old) {
+                let visits = rng.random_range(0..5);
+                (*count, whole.1) = (*count + visits, whole.1 + visits);
+                note(history, seconds, *count, &[("a", *count)]);
+            }
+            if let Some((history, _)) = &mut old {
+                let line = json!(history.take_counts());
+                new.0.add_counts(serde_json::from_value(line).expect("it has the form"));
+            }
+            note(&mut whole.0, seconds, whole.1, &[("a", whole.1)]);
+            let minutes = |history: &History| {
+                (history.process_series().minutes, history.service_series("a").map(|a| a.minutes))
+            };
+            assert_eq!(minutes(&new.0), minutes(&whole.0), "seed {seed}, after {seconds} s");
+        }
+    }
 }
 
 #[test]
-fn refused_and_unanswered_streams_are_failures() {
+fn the_rates_of_an_instance_are_those_since_the_last_sample() {
     let mut history = History::new();
-    for (seconds, refused, unanswered) in [(0, 0, 0), (10, 15, 20)] {
-        let mut status = status(&[("main", &[(0, 0, 0, 0)])]);
-        status.services[0].instances[0].streams_refused_total = Some(refused);
-        status.services[0].answers.unanswered_total = unanswered;
-        history.note(at(seconds), &status);
-    }
-    assert_eq!(history.process_series().sum(SeriesKind::Failures), 35);
+    note_instance(&mut history, 0, "arti", 1000, 500);
+    assert_eq!(history.instance_rates("a", 0), InstanceRates::default());
+    note_instance(&mut history, 10, "arti", 51_000, 3_000);
+    let rates = history.instance_rates("a", 0);
+    assert_eq!((rates.bytes_out, rates.cpu_percent), (Some(5000), Some(25)));
+    assert_eq!(rates.bytes_in, None, "it is not counted for this instance");
+    assert_eq!(history.instance_rates("a", 7), InstanceRates::default());
+    // Two samples at the same moment: no division by nothing.
+    note_instance(&mut history, 10, "arti", 52_000, 3_000);
+    assert_eq!(history.instance_rates("a", 0).bytes_out, None);
+    assert_eq!(history.process_series().sum(SeriesKind::BytesOut), 0, "the totals have these");
 }
 
 #[test]
-fn clients_that_proof_of_work_has_not_served_are_failures() {
+fn the_bytes_of_a_daemon_count_from_its_first_sample() {
     let mut history = History::new();
-    for (seconds, count) in [(0, 0), (10, 5)] {
-        let mut status = status(&[("main", &[(0, 0, 0, 0)])]);
-        let pow = json!({ "enabled": true, "suggested_effort": 0, "queue": 0, "verified_total": 0,
-            "invalid_total": count, "replayed_total": count, "trimmed_total": count,
-            "expired_total": count, "dropped_total": count });
-        status.services[0].pow = Some(serde_json::from_value(pow).expect("the form"));
-        history.note(at(seconds), &status);
-    }
-    assert_eq!(history.process_series().sum(SeriesKind::Failures), 15);
+    note_instance(&mut history, 0, "ctor", 1000, 0);
+    note_instance(&mut history, 10, "ctor", 1500, 0);
+    assert_eq!(history.process_series().sum(SeriesKind::BytesOut), 1500);
 }

@@ -7,6 +7,7 @@ use rustbalance_types::clock::{self, rfc3339};
 use serde_json::{Value, json};
 
 use super::failures::{assert_has, healthy, page_with};
+use crate::ProcessTotals;
 use crate::serving::http::pages::{History, PageView, overview};
 
 /// Returns a status in which each letter of `conditions` is the initial of a node's condition.
@@ -38,7 +39,9 @@ fn the_first_screen_has_each_node_the_publisher_the_next_draw_and_the_last_hour(
     for (since, conditions) in steps {
         let until = steps.iter().map(|step| step.0).find(|next| *next < since).unwrap_or(0);
         let sample = testing::status(status(conditions));
-        (until + 1..=since).rev().for_each(|minutes| history.note(ago(minutes), &sample));
+        (until + 1..=since)
+            .rev()
+            .for_each(|minutes| history.note(ago(minutes), &sample, &ProcessTotals::default()));
     }
     let event = |minutes, kind: &str, reason: &str, added: &[&str], removed: &[&str]| {
         json!({ "at": rfc3339(ago(minutes)), "kind": kind, "reason": reason, "epoch": 3,
@@ -73,7 +76,7 @@ fn a_short_fault_stays_in_the_strip_and_a_time_without_members_is_not_filled_in(
     let at = |seconds: u64| SystemTime::UNIX_EPOCH + Duration::from_secs(1_800_000_000 + seconds);
     let mut history = History::new();
     for (seconds, conditions) in [(0, "p"), (10, "f"), (20, "s"), (60, ""), (120, "")] {
-        history.note(at(seconds), &testing::status(status(conditions)));
+        history.note(at(seconds), &testing::status(status(conditions)), &ProcessTotals::default());
     }
     let top = section(status("p"), &history, at(180));
     assert_has(&top, &["56 min, then flooded 1 min, then not recorded 2 min, then published 1"]);
@@ -88,4 +91,21 @@ fn a_node_without_a_quorum_names_no_publisher() {
     let top = section(status, &History::new(), clock::wall());
     assert_eq!(top.matches("bad\">gone<").count(), 2, "{top}");
     assert!(top.contains("No quorum") && !top.to_lowercase().contains("publisher"), "{top}");
+}
+
+#[test]
+fn a_node_that_is_cut_off_lists_the_nodes_that_it_remembers_with_their_past() {
+    let now = clock::wall();
+    let mut history = History::new();
+    let mut alone = status("");
+    (alone["cluster"]["role"], alone["cluster"]["quorum"]) = (json!("island"), json!(false));
+    alone["cluster"]["remembered"] = json!(["node-a", "node-b", "node-c"]);
+    for (seconds, status) in [(120, status("ppp")), (60, alone.clone())] {
+        let at = now - Duration::from_secs(seconds);
+        history.note(at, &testing::status(status), &ProcessTotals::default());
+    }
+    page_with("cluster-alone", alone.clone(), &history);
+    let top = section(alone, &history, now);
+    assert_has(&top, &["node-c</b>", "this node, no quorum", "published 1 min, then not recorded"]);
+    assert_eq!(top.matches("warn\">unknown<").count(), 2, "{top}");
 }

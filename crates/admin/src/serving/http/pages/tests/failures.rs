@@ -9,7 +9,7 @@ use rustbalance_status::testing;
 use rustbalance_types::clock::{self, rfc3339};
 use serde_json::{Value, json};
 
-use crate::serving::http::pages::{History, ICON, PageView, STYLE, dashboard};
+use crate::serving::http::pages::{History, ICON, PageView, STYLE, WithoutScript, dashboard};
 
 /// The class of a state with a green mark.
 const GREEN: &str = "class=\"state good\"";
@@ -76,7 +76,7 @@ pub(super) fn page_with(name: &str, status: Value, history: &History) -> String 
           "hsdirs": [] }] }]);
     let published: Vec<PublishedStatus> = serde_json::from_value(published).expect("the form");
     let view = PageView { status: &status, published: &published, history, events: &[] };
-    let page = dashboard(&view, "", None).into_string();
+    let page = dashboard(&view, "", None, WithoutScript::Reloads).into_string();
     if let Some(directory) = std::env::var_os("RUSTBALANCE_PAGES").map(PathBuf::from) {
         let file = format!("{name}.html");
         let local = page.replace("\"/style.css\"", "\"style.css\"");
@@ -164,4 +164,21 @@ fn a_full_link_is_named_with_its_abandoned_answers_and_what_to_do() {
     let page = page("link-full", status);
     assert_has(&page, &["clients leave before their answers", "warn\">the uplink<"]);
     assert_has(&page, &[">120<", ">345<", "state warn\">full<", "add bandwidth or a node<"]);
+}
+
+#[test]
+fn the_dashboards_own_address_is_named_as_such() {
+    let mut status = healthy();
+    let mut own = status["services"][0].clone();
+    (own["name"], own["dashboard"]) = (json!("dashboard"), json!(true));
+    status["services"].as_array_mut().expect("a list").push(own);
+    let page = page("own-address", status);
+    assert_has(&page, &["<b>main:</b> Aggregating", "<b>This dashboard:</b> Aggregating"]);
+}
+
+#[test]
+fn instances_that_leave_are_counted_apart() {
+    let mut status = healthy();
+    status["services"][0]["instances"][1]["state"] = json!("draining");
+    assert_has(&page("leaving", status), &["1/1\u{a0}instance, 1\u{a0}leaving<"]);
 }
