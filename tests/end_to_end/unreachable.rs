@@ -63,6 +63,9 @@ fn the_manuals_steps_name_a_dead_backend_and_a_lost_network_without_any_client()
     lab.relays().iter().for_each(|relay| far.block(&relay.nickname));
     wait_for_step(&service, Some("guards"));
     assert!(service.status()["network"]["trouble"].is_string());
+    let counts_none = || run(&service, "rustbalance status").1.starts_with("Aggregating 0/2 ");
+    wait_until("no instance counts as reached", 60, || counts_none().then_some(()))
+        .unwrap_or_else(|error| panic!("{error}: {:#}", service.status()));
     far.unblock_all();
     wait_for_step(&service, None);
     let probe = recipe(
