@@ -76,11 +76,11 @@ fn run_trial(site: &RoughService, backend: &Backend, fault: Fault) -> Trial {
         last_for(1);
     }
     let trial = Trial { fault, causes };
-    if !trial.is_right() || std::env::var_os("TUNE").is_some() {
+    if !trial.is_right() {
         report += &site.service.log()[logged..];
     }
-    drop(active);
     println!("{report}  {}", visitors.finish(begun));
+    drop(active);
     trial
 }
 

@@ -9,6 +9,7 @@ use rand::random_range;
 use rustbalance_lab::limited::RELAY_KB_MIN;
 use rustbalance_lab::quota::Quotas;
 use rustbalance_lab::rough::RoughRelay;
+use rustbalance_lab::wait_until;
 use support::introducer::{Introducer, Meeting};
 use support::rough::{RoughService, last_for};
 
@@ -96,7 +97,11 @@ fn limit(relays: Vec<&RoughRelay>, rate: u32) -> (String, ActiveFault<'_>) {
     let rate = rate.max(1000 * RELAY_KB_MIN);
     let text = format!("{} relays at {} kB/s", relays.len(), rate / 1000);
     let set = move |rate| {
-        relays.iter().for_each(|relay| relay.limit_bandwidth(rate).expect("the relay runs"));
+        for relay in &relays {
+            // A relay's rate holds for its control socket too.
+            let is_set = || relay.limit_bandwidth(rate).ok();
+            wait_until("a relay's new rate", 120, is_set).expect("the relay runs");
+        }
     };
     set(rate);
     until(text, move || set(UNLIMITED))

@@ -28,19 +28,22 @@ pub(super) fn judge(
     advice: &CapacityAdvice,
 ) -> BottleneckStatus {
     let backend = backend(evidence, status);
-    let exhausted = core(evidence, status, advice).or_else(|| links(evidence, advice));
-    let in_tor = exhausted
-        .filter(|found| found.cause.is_found() || backend.is_none())
-        .or_else(|| admission(evidence, status))
-        .or_else(|| relays(evidence, status, advice));
+    let found = [
+        core(evidence, status, advice),
+        links(evidence, advice),
+        admission(evidence, status),
+        relays(evidence, status, advice),
+    ];
+    let in_tor = found.into_iter().flatten().next();
     let in_tor = in_tor.map(|found| flood_behind(&found, evidence).unwrap_or(found));
+    let in_tor = in_tor.filter(|found| found.cause.is_found() || backend.is_none());
     match (in_tor, backend) {
         (Some(mut found), Some(backend)) => {
             found.evidence += &format!("; besides, {}", backend.evidence);
             found
         }
         (Some(found), None) | (None, Some(found)) => found,
-        (None, None) => without_cause(evidence, status, advice),
+        (None, None) => without_cause(status, advice),
     }
 }
 
@@ -131,6 +134,10 @@ fn admission(evidence: &Evidence, status: &FullStatus) -> Option<BottleneckStatu
         let text = "new clients are refused because memory is short";
         return Some(verdict(Bottleneck::Undecided, text, "raise memory_max, and restart"));
     }
+    if status.open_files.is_some_and(|files| files.refusing) {
+        let text = "streams are refused because the limit of open files is reached";
+        return Some(verdict(Bottleneck::Undecided, text, "raise LimitNOFILE, or `ulimit -n`"));
+    }
     if is_marked(dropped, limits::DROPPED_PERCENT) {
         let text = format!("{}% of the introductions are dropped", dropped.percent());
         return Some(flood(text));
@@ -167,16 +174,21 @@ fn relays(
     status: &FullStatus,
     advice: &CapacityAdvice,
 ) -> Option<BottleneckStatus> {
-    let Fraction { part, whole } = evidence.slow_rendezvous;
     // Without a guard every rendezvous fails, and nothing is known of the relays beyond it.
-    let has_guards = status.stacks.iter().all(|stack| stack.step.is_none());
-    (has_guards && is_marked(evidence.slow_rendezvous, limits::THIRD_PERCENT)).then(|| {
-        let text = format!(
-            "{part} of {whole} rendezvous failed or took over {} s, although our links are fast",
-            limits::SLOW_MS / 1000
-        );
-        verdict(Bottleneck::Relays, text, &format!("if it lasts, {}", advice.relays))
-    })
+    if status.stacks.iter().any(|stack| stack.step.is_some()) {
+        return None;
+    }
+    let text = |Fraction { part, whole }| {
+        format!("{part} of {whole} rendezvous failed or took over {} s", limits::SLOW_MS / 1000)
+    };
+    if is_marked(evidence.slow_rendezvous, limits::THIRD_PERCENT) {
+        let advice = format!("if it lasts, {}", advice.relays);
+        return Some(verdict(Bottleneck::Relays, text(evidence.slow_rendezvous), &advice));
+    }
+    let slow = evidence.slow_rendezvous_now();
+    let advice = "look again in half a minute, since another cause has only just ended";
+    is_marked(slow, limits::THIRD_PERCENT)
+        .then(|| verdict(Bottleneck::Undecided, text(slow), advice))
 }
 
 fn backend(evidence: &Evidence, status: &FullStatus) -> Option<BottleneckStatus> {
@@ -215,17 +227,10 @@ fn backend(evidence: &Evidence, status: &FullStatus) -> Option<BottleneckStatus>
 }
 
 /// Returns the verdict if nothing that we measure is slow.
-fn without_cause(
-    evidence: &Evidence,
-    status: &FullStatus,
-    advice: &CapacityAdvice,
-) -> BottleneckStatus {
+fn without_cause(status: &FullStatus, advice: &CapacityAdvice) -> BottleneckStatus {
     let undecided = |evidence, advice| verdict(Bottleneck::Undecided, evidence, advice);
     if status.services.iter().any(|service| !service.serving.serves()) {
         return undecided("a service cannot be reached", "run `rustbalance status --ready`");
-    }
-    if is_marked(evidence.slow_rendezvous_now(), limits::THIRD_PERCENT) {
-        return undecided("rendezvous are slow, and their cause is changing", "look again shortly");
     }
     let Some(capacity) = &status.capacity else {
         return undecided("no backend is slow, and other programs' links are not measured", "");

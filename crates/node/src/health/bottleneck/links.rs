@@ -161,7 +161,7 @@ impl SampledLink {
     }
 
     /// Whether the network holds the link up. BBR, or a full interface of our own, does so without
-    /// loss or delay: cells then wait although neither the relay's window nor our pacing stops them.
+    /// loss or delay: cells then wait, and neither the relay's window nor our pacing stops them.
     fn is_hindered(&self) -> bool {
         let samples = &self.samples;
         let waits_for_tcp = self.is_congested()

@@ -103,6 +103,12 @@ fn neither_a_crowd_that_fills_the_uplink_nor_a_harmless_trickle_is_a_flood() {
     let mut evidence = with_links(&[HEALTHY, HEALTHY]);
     evidence.counts.extend([(Counted::Introductions, 2000), (Counted::LinkBytes, 10_000_000)]);
     assert_eq!(cause(&evidence), Nothing);
+    evidence.counts.extend([(Counted::SlowRendezvous, 1900), (Counted::Rendezvous, 2000)]);
+    assert_eq!(
+        cause(&evidence),
+        Flood,
+        "it stays the cause of the rendezvous that it has explained"
+    );
     evidence.links = with_links(&[LOSSY, LOSSY]).links;
     assert_eq!(cause(&evidence), Flood);
     evidence.counts.insert(Counted::PayloadBytes, 8_000_000);
