@@ -55,7 +55,7 @@ impl LinkEvidence {
 }
 
 /// Returns why links hold clients up, if they do. `are_rendezvous_slow` says that clients wait
-/// somewhere, which a link that only receives does not show by itself.
+/// somewhere, so that a lossy uplink counts even if no link has a backlog.
 pub(super) fn trouble(evidence: &Evidence, are_rendezvous_slow: bool) -> Option<LinkTrouble> {
     let span = evidence.span;
     let links = evidence.links.iter().map(|(&number, &LinkEvidence { is_direct, samples })| {
@@ -64,7 +64,7 @@ pub(super) fn trouble(evidence: &Evidence, are_rendezvous_slow: bool) -> Option<
     let links = Vec::from_iter(links);
     let waiting = Vec::from_iter(links.iter().filter(|link| link.holds_clients_up()));
     let is_noticed = !waiting.is_empty() || are_rendezvous_slow;
-    if let Some(trouble) = uplink_trouble(&links, is_noticed) {
+    if is_noticed && let Some(trouble) = uplink_trouble(&links) {
         return Some(trouble);
     }
     // Among many links, one always leads to a slow relay.
@@ -79,23 +79,20 @@ pub(super) fn trouble(evidence: &Evidence, are_rendezvous_slow: bool) -> Option<
 }
 
 /// Returns the trouble of the uplink, if the network hinders most active links.
-fn uplink_trouble(links: &[SampledLink], is_noticed: bool) -> Option<LinkTrouble> {
+fn uplink_trouble(links: &[SampledLink]) -> Option<LinkTrouble> {
     let active = Vec::from_iter(links.iter().filter(|link| link.is_active()));
     let hindered = Vec::from_iter(active.iter().filter(|link| link.is_hindered()));
     let share = Fraction::of(hindered.len() as u64, active.len() as u64);
     let mut all = LinkSamples::default();
     hindered.iter().for_each(|link| all += link.samples);
-    let receives_more = all.segments_received > all.segments_sent;
-    let is_steady =
-        receives_more && hindered.iter().all(|link| link.was_mostly(link.samples.count));
-    if share.part < 2 || !share.reaches(limits::MOST_PERCENT) || !(is_noticed || is_steady) {
+    if share.part < 2 || !share.reaches(limits::MOST_PERCENT) {
         return None;
     }
     // A queue delays both directions alike, so without losses the busier one has it.
     let direction = match (loses(&all, Sending), loses(&all, Receiving)) {
         (true, false) => Sending,
         (false, true) => Receiving,
-        _ if receives_more => Receiving,
+        _ if all.segments_received > all.segments_sent => Receiving,
         _ => Sending,
     };
     let lost = lost(&all, direction).percent();
@@ -175,7 +172,7 @@ impl SampledLink {
 
     fn late_creates(&self) -> Option<Fraction> {
         let late = Fraction::of(self.samples.late_creates, self.samples.creates);
-        (late.part >= limits::EVENTS_MIN && late.reaches(limits::HALF_PERCENT)).then_some(late)
+        (late.part >= limits::EVENTS_MIN && late.reaches(limits::THIRD_PERCENT)).then_some(late)
     }
 
     /// Whether cells wait for this link. Unsent bytes alone do not show it, because TCP paces.
@@ -184,8 +181,17 @@ impl SampledLink {
         self.is_congested() || is_limited && self.was_mostly(self.samples.backlogged)
     }
 
+    /// Whether the relay's cells wait for this link. Only the relay sees them, so we go by a steady
+    /// flow that the network hinders.
+    fn hinders_uploads(&self) -> bool {
+        let samples = &self.samples;
+        let is_inward =
+            loses(samples, Receiving) || samples.segments_received > samples.segments_sent;
+        is_inward && self.is_hindered() && self.was_mostly(samples.count)
+    }
+
     fn holds_clients_up(&self) -> bool {
-        self.has_backlog() || self.late_creates().is_some()
+        self.has_backlog() || self.hinders_uploads() || self.late_creates().is_some()
     }
 
     /// Returns why this link holds clients up, given that not all `links` are hindered.

@@ -72,6 +72,7 @@ fn the_links_tell_the_uplink_from_a_guard_or_admit_that_they_cannot() {
         (&[LinkSamples { late_creates: 15, ..HEALTHY }, HEALTHY], Guard),
         (&[LinkSamples { paced: 20, ..CONGESTED }; 2], Guard),
         (&[LOSSY], Undecided),
+        (&[uploads], Undecided),
         (&[proxied, proxied], Undecided),
         (&[UNREAD, HEALTHY, HEALTHY, HEALTHY, HEALTHY, HEALTHY], Nothing),
     ] {
