@@ -31,7 +31,7 @@ fn the_process_starts_without_its_addresses_and_listens_once_they_come() {
     assert_eq!(added.code, 0, "{added:?}");
     for (address, request, reply) in [
         ("10.0.0.7/9180", r"GET /healthz HTTP/1.1\r\nHost: 10.0.0.7:9180\r\n", "HTTP/1.1 200"),
-        ("10.0.0.7/8080", r"GET / HTTP/1.1\r\nHost: a\r\n", "HTTP/1.1 200"),
+        ("10.0.0.7/8080", r"GET / HTTP/1.1\r\nHost: a\r\n", "HTTP/1.0 200"),
         ("::1/9051", "PROTOCOLINFO", "250-PROTOCOLINFO"),
     ] {
         let ask = format!(

@@ -144,8 +144,8 @@ link to relay  stack  core     circuits      in/s     out/s  refused
 q end   ? keys   Tab table   s sort   / filter   d drain   r ready   b ban";
     assert_eq!(lines.join("\n"), expected);
     let events = [3, 4, 5].map(|number| format!("00:00:0{number}  warn   main: event {number}"));
-    let taller = frame(&mut view, now, RICH, (80, 29));
-    assert_eq!((&*taller[23], &taller[24..27]), ("events (UTC)", &events[..]));
+    let taller = frame(&mut view, now, RICH, (80, 28));
+    assert_eq!((&*taller[22], &taller[23..26]), ("events (UTC)", &events[..]));
 }
 
 #[test]

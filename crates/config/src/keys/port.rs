@@ -146,8 +146,8 @@ table! {
         check: Switch = switch(true), Reload,
             |backend| Shown::if_some(backend.skips_check.then_some(false));
 
-        /// Connections at a time from this port, 1 to 1000000. When all backends are at their
-        /// limit, new streams wait.
+        /// Connections at a time from this port, 1 to 1000000. When all backends are at
+        /// their limit, new streams wait.
         ///
         /// Idle connections count, and a browser keeps six: 500 is room for about 80 visitors.
         connections_max: Number = unset("no limit", "500"), Reload,

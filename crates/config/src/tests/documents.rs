@@ -215,7 +215,13 @@ fn write_inline(table: &Table, out: &mut String) {
     comment(&lines(table.about), out);
     let pair = |key: &Key| format!("{} = {}", key.name, key.default.value);
     let pairs: Vec<String> = table.keys.iter().map(pair).collect();
-    out.push_str(&format!("#\n#     {{ {} }}\n#\n", pairs.join(", ")));
+    let (address, others) = pairs.split_first().expect("a backend has an address");
+    out.push_str("#\n");
+    // An inline table has one line, which has no room for all keys.
+    for some in others.chunks(3) {
+        out.push_str(&format!("#     {{ {address}, {} }}\n", some.join(", ")));
+    }
+    out.push_str("#\n");
     for key in table.keys {
         let mut text = paragraph(key.text);
         if let Some(first) = text.first_mut() {

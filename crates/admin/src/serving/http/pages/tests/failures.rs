@@ -97,10 +97,15 @@ pub(super) fn assert_has(page: &str, texts: &[&str]) {
 
 #[test]
 fn the_three_questions_are_answered_above_the_turbo_switch() {
-    let page = page("healthy", healthy());
+    let mut status = healthy();
+    status["bottleneck"] = json!({ "cause": "nothing", "evidence": "no client waits long" });
+    let page = page("healthy", status);
     let (top, rest) = page.split_once("id=\"turbo\"").expect("the page has the switch");
     assert_has(top, &["state good\">yes<", "6 of 600 (1%)", "rendezvous &lt;500 ms, 99% &lt;2 s"]);
-    assert_has(top, &["&lt;20 ms, 99% &lt;200 ms", "1, busiest 2.0 MB/s out", "1/1 up"]);
+    assert_has(
+        top,
+        &["&lt;20 ms, 99% &lt;200 ms", "state plain\">nothing<", "no client waits long"],
+    );
     assert_has(rest, &["state good\">8/8 have it", "native, core 0", "directory, ", "for 2 h"]);
 }
 
@@ -146,7 +151,7 @@ fn a_silent_backend_and_an_untried_one_are_not_green() {
 fn a_node_under_load_names_its_limit_and_says_whose_figures_these_are() {
     let mut status = healthy();
     status["bottleneck"] =
-        json!({ "cause": "core", "evidence": "core 1 has work 99% of the time" });
+        json!({ "cause": "core", "evidence": "core 1 has work 99%", "advice": "add cores" });
     status["recent"]["failed"] = json!(594);
     status["cluster"] = json!({ "node": "node-a", "role": "leader", "quorum": true,
         "publisher": "node-a", "islands_total": 0, "takeovers_total": 0, "members": [] });
