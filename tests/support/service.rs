@@ -156,6 +156,9 @@ impl Service {
     fn launch_by(mut command: Command, lab: &Lab, spec: &Spec, dir: tempfile::TempDir) -> Service {
         let config = dir.path().join("rustbalance.toml");
         std::fs::write(&config, toml(lab, spec, dir.path())).expect("the directory is writable");
+        // As the package has it, so that the file may hold a password.
+        let mode = std::os::unix::fs::PermissionsExt::from_mode(0o640);
+        std::fs::set_permissions(&config, mode).expect("the file is ours");
         // The same tests for each driver: `scripts/test --long` runs them with epoll as well.
         let io = std::env::var("RUSTBALANCE_TEST_IO").unwrap_or_else(|_| "auto".to_owned());
         let started = clock::now();
