@@ -59,7 +59,7 @@ pub(crate) enum BackendSubcommand {
     Maintenance(BackendCommandArgs),
     /// Send streams to a backend again
     Ready {
-        /// Check the backend anew, and wait until it is up
+        /// Wait until the backend is up. One that was drained or in maintenance is checked anew
         #[arg(long)]
         wait: bool,
 

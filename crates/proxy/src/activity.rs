@@ -191,7 +191,7 @@ impl StreamWatch {
     /// Counts bytes from the client.
     #[inline]
     pub(crate) fn add_in(&mut self, bytes: usize) {
-        if self.phase != AnswerPhase::Answered {
+        if matches!(self.phase, AnswerPhase::Connected | AnswerPhase::Asked) {
             self.note_asked();
         }
         add_bytes(&mut self.bytes_in, bytes, &self.backend.bytes_in_total);
@@ -302,7 +302,7 @@ mod tests {
 
     use super::{BackendActivity, Duration, Side, StreamWatch, now_ms};
     use crate::limits::{
-        BACKEND_BYTES_UNREPORTED_MAX, BACKEND_CLOSES_AT_ONCE_MS, BACKEND_SILENT_MS,
+        BACKEND_BYTES_UNREPORTED_MAX, BACKEND_CLOSES_AT_ONCE_MS, BACKEND_LATE_MS, BACKEND_SILENT_MS,
     };
 
     /// Whether the backend counts as silent if nothing more happens.
@@ -315,6 +315,24 @@ mod tests {
         let mut stream = StreamWatch::new(backend);
         stream.add_in(10);
         stream
+    }
+
+    #[test]
+    fn an_answer_is_late_by_the_clients_latest_byte_and_a_closed_stream_asks_only_once() {
+        let backend = Arc::new(BackendActivity::default());
+        for (goes_on_sending, late_total) in [(true, 0), (false, 1)] {
+            let mut stream = asking(&backend);
+            stream.asked_at -= Duration::from_millis(2 * BACKEND_LATE_MS);
+            if goes_on_sending {
+                stream.add_in(10);
+            }
+            stream.add_out(1);
+            assert_eq!(backend.service.status().late_total, late_total);
+        }
+        let mut closed = asking(&backend);
+        closed.note_backend_done(&Side::default());
+        closed.add_in(10);
+        assert_eq!(backend.asked_in_a_row.load(super::Relaxed), 1);
     }
 
     #[test]

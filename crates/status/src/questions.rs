@@ -48,7 +48,8 @@ impl QuestionReply {
 
 /// Returns the three replies.
 pub fn replies(status: &FullStatus, now: SystemTime) -> Vec<QuestionReply> {
-    let backends = Vec::from_iter(status.services.iter().flat_map(|service| &service.backends));
+    let services = status.services.iter().filter(|service| !service.dashboard);
+    let backends = Vec::from_iter(services.flat_map(|service| &service.backends));
     vec![reachability(status, &backends, now), speed(&status.recent, &backends), bottleneck(status)]
 }
 

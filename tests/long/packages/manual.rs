@@ -51,7 +51,7 @@ fn every_command_of_the_installation_works_and_only_a_confirmed_purge_takes_the_
             let page = client.fetch_fresh(&onion, 80, "/").expect("the service is ready");
             assert!(String::from_utf8_lossy(&page.body).contains("RustBalance"));
         } else if *command == "rustbalance reload" {
-            guest.wait_for("rustbalance status | grep 127.0.0.1:8080");
+            guest.wait_for("rustbalance backend list | grep 127.0.0.1:8080");
             let page = client.fetch_fresh(&onion, 80, "/page").expect("the backend is connected");
             assert_eq!(page.body, b"my site");
         } else if command.starts_with("scripts/install") {

@@ -39,7 +39,10 @@ impl Attempt {
     pub(super) fn end<T>(mut self, result: &io::Result<T>) {
         let reachable = self.group.as_ref().and_then(|group| group.reachable.get());
         let needs_ipv4 = reachable.is_some_and(ReachableAddrs::needs_ipv4_route);
-        let Err(error) = result else { return self.outcome = ConnectOutcome::Connected };
+        let Err(error) = result else {
+            self.outcome = ConnectOutcome::Connected;
+            return;
+        };
         self.outcome = match (outcome(error), self.proxy) {
             (ConnectOutcome::NoRoute, _) if needs_ipv4 => ConnectOutcome::NoIpv4Route,
             (outcome @ ConnectOutcome::NoDescriptor, _) | (outcome, None) => outcome,

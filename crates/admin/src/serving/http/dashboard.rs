@@ -135,10 +135,13 @@ impl Dashboard {
             match serde_json::from_slice(&line) {
                 Ok(PassedLine::Logins { admin_token, logins }) => {
                     // A login ends when the operator replaces the token that has begun it.
-                    let old = admin_token.and_then(|text| Token::parse(text.expose()));
+                    let old = admin_token.as_ref().and_then(|text| Token::parse(text.expose()));
                     let new = Token::load(&self.state_dir.join(ADMIN_TOKEN)).ok();
                     if old.zip(new).is_some_and(|(old, new)| old.is(&new)) {
                         self.logins.import(&logins, clock::now());
+                        // The token may still be replaced before the server starts.
+                        let mut known = self.admin_token.lock();
+                        *known = known.take().or(admin_token);
                     }
                 }
                 Ok(PassedLine::Counts(counts)) => self.history.lock().add_counts(counts),

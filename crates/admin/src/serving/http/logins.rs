@@ -134,6 +134,10 @@ impl Logins {
         self.0.lock().retain(|login| !login.key.is(key));
     }
 
+    pub(super) fn end_all(&self) {
+        self.0.lock().clear();
+    }
+
     /// Call `act` on the login with this key; returns `None` if it is unknown or has expired.
     fn with_login<T>(
         &self,

@@ -65,7 +65,12 @@ impl Site {
     /// state directory; a missing file is created.
     pub(super) fn new(address: SocketAddr, dashboard: &Dashboard) -> Result<Site, TokenError> {
         let admin_token = Token::load_or_make(&dashboard.state_dir.join(ADMIN_TOKEN))?;
-        *dashboard.admin_token.lock() = Some(SecretText::new(admin_token.text().to_string()));
+        let text = SecretText::new(admin_token.text().to_string());
+        let earlier = dashboard.admin_token.lock().replace(text);
+        let earlier = earlier.and_then(|text| Token::parse(text.expose()));
+        if earlier.is_some_and(|earlier| !earlier.is(&admin_token)) {
+            dashboard.logins.end_all();
+        }
         Ok(Site {
             address,
             admin_token,

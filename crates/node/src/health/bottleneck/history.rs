@@ -189,7 +189,7 @@ fn totals(status: &FullStatus) -> BTreeMap<Counted, u64> {
         add(Counted::Probes(number), core.lag.count());
         add(Counted::LateProbes(number), longer_than(&core.lag, limits::LAG_MS));
     }
-    for service in &status.services {
+    for service in status.services.iter().filter(|service| !service.dashboard) {
         let answers = &service.answers;
         add(Counted::Requests, answers.answered_total + answers.unanswered_total);
         add(Counted::LateRequests, answers.late_total);

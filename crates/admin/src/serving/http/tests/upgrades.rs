@@ -44,5 +44,7 @@ async fn the_last_counts_pass_and_so_do_logins_unless_the_token_was_replaced() {
         assert_eq!(new.logins.touch(&key, clock::now()).is_none(), is_replaced);
         let counts = json!(new.history.lock().take_counts());
         assert_eq!(counts["process"][0][1][0], 7, "{counts}");
+        std::fs::remove_file(directory.path().join(ADMIN_TOKEN)).expect("it was made");
+        assert!(start(&new).logins.touch(&key, clock::now()).is_none(), "a later token ends it");
     }
 }
