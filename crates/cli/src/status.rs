@@ -13,7 +13,7 @@ use rustbalance_status::view::{
     instance_label, is_stale, service_label, unchecked_text,
 };
 use rustbalance_status::{
-    BackendStatus, ClusterStatus, FullStatus, ServiceStatus, questions, warnings,
+    BackendStatus, ClusterStatus, FullStatus, ServiceState, ServiceStatus, questions, warnings,
 };
 use rustbalance_types::clock;
 
@@ -119,9 +119,9 @@ fn format_with(status: &FullStatus, short: &[StatusTable]) -> String {
             None => text.push_str(&format!("{}: {state}\n\n", service.name)),
         }
         text.push_str(&std::mem::take(&mut replies));
-        let is_in_reason =
-            |text: &&String| service.reason.as_ref().is_some_and(|reason| reason.contains(*text));
-        if let Some(reason) = service.vault.reason.as_ref().filter(|text| !is_in_reason(text)) {
+        // The reason of a degraded service includes that of its keys.
+        let is_degraded = service.state == ServiceState::Degraded;
+        if let Some(reason) = service.vault.reason.as_ref().filter(|_| !is_degraded) {
             text.push_str(&format!("keys: {reason}\n\n"));
         }
         if let Some(error) = &service.hostname_file_error {

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use crate::cores::Cores;
 use crate::health::bottleneck::Observation;
+use crate::health::serving::lacks_directory;
 use crate::network::bootstrap::Bootstrap;
 use crate::network::stacks::Stacks;
 use crate::services::counts::AddressCounts;
@@ -26,7 +27,7 @@ use rustbalance_status::hsdirs::HeldState;
 use rustbalance_status::{
     ClientsStatus, ClusterStatus, ConsensusStatus, CoreStatus, DescriptorStatus, DiskStatus,
     FullStatus, KeysState, LookUpsStatus, NetworkStatus, OpenFilesStatus, ServiceState,
-    ServiceStatus, ServingStatus, VaultStatus, VerificationStatus,
+    ServiceStatus, ServingStatus, ServingStep, VaultStatus, VerificationStatus,
 };
 use rustbalance_tor::stack::ConsensusTimes;
 use rustbalance_tor::stack::native;
@@ -226,23 +227,27 @@ fn service_state(
     if let Some(text) = components.bootstrap.waiting_for() {
         return (ServiceState::Starting, Some(text));
     }
-    let PublisherStatus { state, reason, keys, .. } = shared.publisher.borrow().clone();
-    // `advice` is the cluster's message about missing keys. It replaces the publisher's `reason`
-    // only if that reason is about the keys too.
-    let advice = components
-        .cluster
-        .key_advice(shared)
-        .filter(|_| keys.reason.is_some() && reason == keys.reason);
+    let publisher = shared.publisher.borrow().clone();
+    // The cause of these steps is the publisher's reason, if it has one.
+    let is_publishers_step = match answer.step {
+        Some(ServingStep::Directory) => lacks_directory(shared, &publisher),
+        step => matches!(step, Some(ServingStep::Key | ServingStep::Descriptor)),
+    };
+    let PublisherStatus { state, reason, keys, is_degraded_by_keys, .. } = publisher;
     if !matches!(state, ServiceState::Ready | ServiceState::Degraded) {
         return (state, reason);
     }
-    let mismatch = components.cluster.difference(shared);
-    let cause = answer.cause.clone().filter(|cause| reason.as_ref() != Some(cause));
-    let reasons = [advice.or(reason), cause, missing_nodes.cloned(), mismatch];
-    let reasons: Vec<String> = reasons.into_iter().flatten().collect();
-    if reasons.is_empty() {
+    let cause = answer.cause.clone().filter(|_| !is_publishers_step || reason.is_none());
+    let reason = reason.filter(|_| !is_degraded_by_keys);
+    let reasons = [reason, cause, missing_nodes.cloned(), components.cluster.difference(shared)];
+    let mut reasons: Vec<String> = reasons.into_iter().flatten().collect();
+    if reasons.is_empty() && !is_degraded_by_keys {
         return (state, None);
     }
+    // A degraded service's reason includes that of its keys, and begins with it if they are why.
+    let of_keys = components.cluster.key_advice(shared).or(keys.reason);
+    let at = if is_degraded_by_keys { 0 } else { reasons.len() };
+    reasons.splice(at..at, of_keys);
     (ServiceState::Degraded, Some(reasons.join("; ")))
 }
 

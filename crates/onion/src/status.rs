@@ -114,6 +114,8 @@ pub struct PublisherStatus {
     pub state: ServiceState,
     /// Why the service is not ready.
     pub reason: Option<String>,
+    /// Whether `reason` is that of [`PublisherStatus::keys`].
+    pub is_degraded_by_keys: bool,
     /// Whether the service has been ready at any time since the start, even if it is degraded now.
     pub is_up: bool,
     /// Whether another machine that has the same key publishes the descriptors instead of this one.

@@ -77,7 +77,7 @@ impl Group {
         (users, start): (usize, usize),
     ) -> Result<Group> {
         let mut group = Group { subjects: Vec::new(), fars: Vec::new(), users, start };
-        // At a set rate the subjects wake one after another, and the first finds a cold CPU.
+        // Each binary is the first in turn, so that the order favours none.
         let mut binaries = binaries(site, other);
         let first = start % binaries.len();
         binaries.rotate_left(first);

@@ -512,13 +512,16 @@ impl Publisher {
         // A problem of the keys degrades a ready service. A service that is not ready keeps its
         // state and its reason, such as a wait for HSDirs, unless no time period has credentials.
         let is_ready = state == ServiceState::Ready;
-        if keys.reason.is_some() && (is_ready || self.periods.lacks_all_credentials()) {
+        let is_degraded_by_keys =
+            keys.reason.is_some() && (is_ready || self.periods.lacks_all_credentials());
+        if is_degraded_by_keys {
             state = ServiceState::Degraded;
             reason.clone_from(&keys.reason);
         }
         let status = PublisherStatus {
             state,
             reason,
+            is_degraded_by_keys,
             is_up: self.was_ready,
             by_another,
             stands_by: self.stands_by(),
