@@ -10,13 +10,13 @@ readonly REPO
 readonly PACKAGES_TO_BUILD=(build-essential pkg-config)
 readonly PACKAGES_TO_RUN=(tor nginx-light curl iproute2 systemd)
 readonly PACKAGES_OF_PEERS=(haproxy onionbalance age gdb libnginx-mod-stream faketime strace librsvg2-bin
-    openssl python3-prometheus-client python3-stem python3-txtorcon apache2-bin gunicorn)
+    openssl python3-prometheus-client python3-stem python3-txtorcon apache2-bin gunicorn socat)
 # They look at scripts, and at examples for containers by schemas from PyPI.
 readonly PACKAGES_OF_CHECKS=(shellcheck python3-venv)
 readonly PACKAGES_TO_RELEASE=(binutils dpkg-dev jq)
 readonly PACKAGES_OF_BROWSER=(chromium firefox-esr nodejs npm)
 # prometheus: for promtool, and 100 MB large. nftables keeps nodes apart.
-readonly PACKAGES_OF_LONG_TESTS=(valgrind prometheus nftables qemu-system-x86 mmdebstrap e2fsprogs socat
+readonly PACKAGES_OF_LONG_TESTS=(valgrind prometheus nftables qemu-system-x86 mmdebstrap e2fsprogs
     lintian jq)
 # Programs that the long tests run on the control port. nyx runs in tmux, and pip compiles parts of
 # Tahoe-LAFS.

@@ -159,6 +159,15 @@ impl Control {
         }
     }
 
+    /// Waits for an event that begins with `start`. `SETEVENTS` has to name its kind.
+    ///
+    /// # Errors
+    /// When tor is silent for a minute.
+    pub fn wait_for_event(&mut self, start: &str) -> Result<()> {
+        while !self.reply_line()?.2.starts_with(start) {}
+        Ok(())
+    }
+
     /// What tor logs at the level `debug` for so long, from now on.
     pub(crate) fn debug_messages(&mut self, during: Duration) -> Result<Vec<String>> {
         self.command("SETEVENTS DEBUG")?;

@@ -13,15 +13,15 @@ use crate::bench::AGAIN;
 use crate::sample::{STUCK, Sample, Summary};
 use crate::subject::OTHER;
 use crate::suites::{
-    bytes, crowd, far, flood, memory, moves, plane, rendezvous, rough, scale, steady, turbo, users,
-    wire,
+    bytes, crowd, far, flood, memory, moves, onion_backend, plane, rendezvous, rough, scale,
+    steady, turbo, users, wire,
 };
 
 /// The file of bounds, from the root of the repository.
 pub(crate) const FILE: &str = "bench/bounds.txt";
 
 /// The beginnings of the bounds that count lost clients or single events. No noise excuses them.
-const WITHOUT_NOISE: [&str; 7] = [
+const WITHOUT_NOISE: [&str; 8] = [
     "flood.paying",
     "plane.killed",
     "steady.",
@@ -29,6 +29,7 @@ const WITHOUT_NOISE: [&str; 7] = [
     "crowd.small-pages",
     "crowd.one-guard",
     "crowd.with-room",
+    "onion-backend.after-",
 ];
 
 /// A bound, and what was measured.
@@ -99,6 +100,9 @@ pub(crate) fn check(samples: &[Sample], suites: &[&str], bounds: &Bounds) -> Res
             scale::NAME => scale::figures::is_left_out(samples),
             turbo::NAME => has_samples && turbo::figures::is_left_out(samples),
             crowd::NAME => has_samples && crowd::figures::is_left_out(name, samples),
+            onion_backend::NAME => {
+                has_samples && onion_backend::figures::is_left_out(name, samples)
+            }
             _ => false,
         };
         if !suites.contains(&suite) || is_left_out {
@@ -153,6 +157,7 @@ fn measured(samples: &[Sample]) -> Vec<(&'static str, Option<f64>)> {
         &steady::figures::bounded(samples),
         &rough::figures::bounded(samples),
         &crowd::figures::bounded(samples),
+        &onion_backend::figures::bounded(samples),
     ]
     .concat()
 }

@@ -6,6 +6,11 @@ use std::time::Duration;
 use nix::time::{ClockId, clock_getcpuclockid};
 use nix::unistd::Pid;
 
+/// The figure that has the use of all CPUs of the machine.
+pub(crate) const BUSY: &str = "machine_busy_percent";
+/// From this use of the CPUs on, they may have been the limit.
+pub(crate) const FULL_PERCENT: f64 = 85.0;
+
 /// Processes that are one subject, with all their descendants.
 #[derive(Clone, Debug)]
 pub(crate) struct Tree {

@@ -32,12 +32,12 @@ use rustbalance_lab::{Lab, LabOptions};
 use self::bench::{Bench, HOST, Level};
 use self::binaries::Binary;
 use self::bounds::BoundFinding;
-use self::selection::Suite;
+use self::selection::{Cases, Suite};
 use self::site::Site;
 use self::subject::{Kind, OTHER};
 use self::suites::{
-    builds, bytes, crowd, far, flood, memory, moves, rendezvous, rough, scale, steady, turbo,
-    users, wire,
+    builds, bytes, crowd, far, flood, memory, moves, onion_backend, rendezvous, rough, scale,
+    steady, turbo, users, wire,
 };
 
 /// Compare RustBalance with C tor, and with C tor, OnionBalance and HAProxy together.
@@ -50,11 +50,11 @@ use self::suites::{
     name = "bench/run",
     after_help = "Examples:\n  \
     bench/run --check            the usual suites; exits with 1 when a bound is missed\n  \
-    bench/run --check --long     and turbo, steady, rough and crowd, before a release\n  \
+    bench/run --check --long     and the long ones, before a release\n  \
     bench/run bytes rendezvous   two suites"
 )]
 struct Arguments {
-    /// Also run turbo, steady, rough and crowd, which take some hours
+    /// Also run turbo, steady, rough, crowd and onion-backend, which take some hours
     #[arg(long)]
     long: bool,
     /// Fewer and shorter rounds; the bounds are set for a run without this
@@ -73,7 +73,7 @@ struct Arguments {
     #[arg(long)]
     commit: Option<String>,
     /// Another rustbalance binary, for `builds`, `users`, `far`, `turbo`, `crowd`, `memory`,
-    /// `bytes` and `rendezvous`
+    /// `bytes`, `rendezvous` and `onion-backend`
     #[arg(long, value_name = "FILE")]
     other: Option<PathBuf>,
     /// The commit of the other binary, for the report
@@ -85,6 +85,12 @@ struct Arguments {
     /// Rounds of the suites that measure running subjects
     #[arg(long)]
     rounds: Option<usize>,
+    /// The cases of `steady`, with one event: upgrade, restart, crash; with a schedule: one-node,
+    /// three-nodes, single-onion, each optionally with +pow and +auth; the manual's configuration
+    /// under browsers: production [default: all, plain and with both]. Those of `onion-backend`:
+    /// downloads, introduction, period, takeover [default: all]
+    #[arg(long, value_delimiter = ',', value_name = "CASE,...")]
+    cases: Vec<String>,
     /// Where raw data and report go; must not be there
     #[arg(long, required_unless_present = "report")]
     out: Option<PathBuf>,
@@ -119,7 +125,7 @@ impl Arguments {
     }
 
     /// Returns the steps that a suite takes.
-    fn steps_of(&self, suite: Suite) -> usize {
+    fn steps_of(&self, suite: Suite, cases: &Cases) -> usize {
         let level = self.level();
         let rounds = self.rounds_of(suite);
         match suite {
@@ -133,7 +139,7 @@ impl Arguments {
             Suite::Wire => wire::steps(rounds),
             Suite::Builds => builds::steps(level, rounds),
             Suite::Users => users::STEPS,
-            Suite::Steady => steady::steps(level, &self.steady),
+            Suite::Steady => steady::steps(level, &self.steady, &cases.steady),
             // The others tell of their own progress.
             _ => 0,
         }
@@ -160,6 +166,7 @@ fn run(arguments: &Arguments) -> Result<bool> {
     }
     let Some(out) = &arguments.out else { anyhow::bail!("name a directory with --out") };
     let suites = Suite::chosen(&arguments.suites, arguments.long);
+    let cases = Cases::named(&arguments.cases)?;
     let absolute = |file: &PathBuf| {
         std::fs::canonicalize(file).with_context(|| format!("there is no {}", file.display()))
     };
@@ -172,11 +179,12 @@ fn run(arguments: &Arguments) -> Result<bool> {
     binaries::write(out, [own].into_iter().chain(second))?;
     let site =
         Site::start(Lab::shared_or(LabOptions::hourly())?, level, &arguments.rustbalance, "")?;
-    let steps = suites.iter().map(|suite| arguments.steps_of(*suite)).sum();
+    let steps = suites.iter().map(|suite| arguments.steps_of(*suite, &cases)).sum();
     let mut bench = Bench::new(site, level, &out.join("raw.jsonl"), steps)?;
     let mut has_failed = false;
     for suite in suites {
-        let measure = |bench: &mut Bench| run_suite(bench, suite, arguments, other.as_deref());
+        let measure =
+            |bench: &mut Bench| run_suite(bench, suite, arguments, &cases, other.as_deref());
         // The other suites still run, so that their hour is not lost.
         if let Err(error) = bench.run_suite(&suite.name(), measure) {
             eprintln!("bench/run: the suite `{}` has failed: {error:#}", suite.name());
@@ -195,6 +203,7 @@ fn run_suite(
     bench: &mut Bench,
     suite: Suite,
     arguments: &Arguments,
+    cases: &Cases,
     other: Option<&Path>,
 ) -> Result<()> {
     let level = bench.level;
@@ -223,7 +232,14 @@ fn run_suite(
         Suite::Flood => flood::run(bench, rounds),
         Suite::Plane => suites::plane::run(bench),
         Suite::Moves => moves::run(bench, rounds),
-        Suite::Steady => steady::run(bench, &arguments.steady, arguments.rounds),
+        Suite::Steady => steady::run(bench, &arguments.steady, &cases.steady, arguments.rounds),
+        Suite::OnionBackend => {
+            let (cases, logs) = (&cases.onion_backend, arguments.steady.logs.as_deref());
+            onion_backend::run(
+                bench,
+                onion_backend::Inputs { cases, rounds: arguments.rounds, other, logs },
+            )
+        }
         Suite::Builds => builds::run(bench, rounds, other),
     }
 }

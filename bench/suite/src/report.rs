@@ -14,7 +14,7 @@ use crate::plot::{self, Bar};
 use crate::sample::{Sample, Summary, paired_ratio, summary};
 use crate::subject::Kind;
 use crate::suites::{
-    builds, bytes, crowd, far, memory, rendezvous, rough, scale, steady, turbo, wire,
+    builds, bytes, crowd, far, memory, onion_backend, rendezvous, rough, scale, steady, turbo, wire,
 };
 
 /// What a report is made of.
@@ -57,6 +57,7 @@ pub(crate) fn write(
     text.push_str(&scale::figures::report(samples));
     text.push_str(&turbo::figures::report(dir, samples)?);
     text.push_str(&crowd::figures::report(dir, samples)?);
+    text.push_str(&onion_backend::figures::report(samples));
     text.push_str("\n## Every figure\n\nMedian (least to most) of the rounds that count.\n");
     text.push_str(&tables(samples));
     text.push_str(&void(samples));

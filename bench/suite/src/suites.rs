@@ -7,6 +7,7 @@ pub(crate) mod far;
 pub(crate) mod flood;
 pub(crate) mod memory;
 pub(crate) mod moves;
+pub(crate) mod onion_backend;
 pub(crate) mod plane;
 pub(crate) mod rendezvous;
 pub(crate) mod rough;

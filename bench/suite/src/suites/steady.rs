@@ -8,7 +8,7 @@
 mod c_tor;
 pub(crate) mod case;
 mod clients;
-mod deployment;
+pub(crate) mod deployment;
 pub(crate) mod figures;
 mod nodes;
 mod plan;
@@ -35,11 +35,6 @@ pub(crate) const NAME: &str = "steady";
 #[derive(clap::Args)]
 #[command(next_help_heading = "Options of `steady`; from --seed on, also of `rough`")]
 pub(crate) struct Options {
-    /// Cases with one event: upgrade, restart, crash. Cases with a schedule: one-node, three-nodes,
-    /// single-onion, each optionally with +pow and +auth. The manual's configuration under
-    /// browsers: production [default: all, plain and with both]
-    #[arg(long, value_delimiter = ',', value_name = "CASE,...")]
-    cases: Vec<Case>,
     /// The events of a schedule [default: all]
     #[arg(long, value_delimiter = ',', value_name = "EVENT,...")]
     events: Vec<Event>,
@@ -56,16 +51,16 @@ pub(crate) struct Options {
     #[arg(long)]
     pub no_peers: bool,
     /// Keep the logs of RustBalance and of the clients, and a list of late and lost requests; also
-    /// in `crowd`
+    /// in `crowd` and `onion-backend`
     #[arg(long, value_name = "DIR")]
     pub logs: Option<PathBuf>,
 }
 
 impl Options {
-    /// Returns each case with each program that is measured in it.
-    fn trials(&self, level: Level) -> Vec<(Case, Program)> {
-        let cases = match (self.cases.is_empty(), level) {
-            (false, _) => self.cases.clone(),
+    /// Returns each of `cases`, or of the default ones, with each program that is measured in it.
+    fn trials(&self, level: Level, cases: &[Case]) -> Vec<(Case, Program)> {
+        let cases = match (cases.is_empty(), level) {
+            (false, _) => cases.to_vec(),
             (true, Level::Smoke) => vec![Case::Scheduled(Default::default()), Case::Production],
             (true, _) => Case::all(),
         };
@@ -78,8 +73,8 @@ impl Options {
 }
 
 /// Steps that it takes.
-pub(crate) fn steps(level: Level, options: &Options) -> usize {
-    options.trials(level).len()
+pub(crate) fn steps(level: Level, options: &Options, cases: &[Case]) -> usize {
+    options.trials(level, cases).len()
 }
 
 /// Measures one program at a time, except in `production`. `rounds` is the number of events in a
@@ -87,7 +82,12 @@ pub(crate) fn steps(level: Level, options: &Options) -> usize {
 ///
 /// # Errors
 /// When no lab starts, or results cannot be written.
-pub(crate) fn run(bench: &mut Bench, options: &Options, rounds: Option<usize>) -> Result<()> {
+pub(crate) fn run(
+    bench: &mut Bench,
+    options: &Options,
+    cases: &[Case],
+    rounds: Option<usize>,
+) -> Result<()> {
     if !nix::unistd::geteuid().is_root() {
         bench.say("steady is left out: a network namespace needs root");
         return Ok(());
@@ -96,7 +96,7 @@ pub(crate) fn run(bench: &mut Bench, options: &Options, rounds: Option<usize>) -
     let with_defence = LabOptions { size: Size::Full, netns: true, ..LabOptions::default() };
     let lab = if is_smoke { bench.site.lab.handle()? } else { Lab::start(with_defence)? };
     let binary = bench.site.rustbalance.clone();
-    for (case, program) in options.trials(bench.level) {
+    for (case, program) in options.trials(bench.level, cases) {
         let plan = Plan { case, program, options, rounds, is_smoke, binary: &binary };
         bench.say(&format!("{NAME}, {case}, {}, seed {}", program.name(), options.seed));
         let measured = match case {

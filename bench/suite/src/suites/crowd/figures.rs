@@ -8,6 +8,7 @@ use clap::ValueEnum as _;
 
 use super::NAME;
 use super::plan::{CROWDS, CrowdCase, CrowdSubject, LOADS, WITH_ROOM};
+use crate::cost::{BUSY, FULL_PERCENT};
 use crate::plot::{self, Curves};
 use crate::sample::{Sample, summary};
 
@@ -27,11 +28,7 @@ pub(super) const HAS_RECOVERED: &str = "has_recovered";
 pub(super) const FULL_AFTER: &str = "status_full_after_s";
 /// The bytes that have passed the uplink or the limited guards, of those that their rate allows.
 pub(super) const LIMIT_USED: &str = "limit_used_percent";
-/// The use of all CPUs of the machine.
-pub(super) const BUSY: &str = "machine_busy_percent";
 
-/// From this use of the CPUs on, the machine may have been the limit.
-const BUSY_PERCENT_MAX: f64 = 85.0;
 /// The cases in which pages of one piece meet the full rate.
 const LIMITS: [CrowdCase; 2] = [CrowdCase::Uplink, CrowdCase::Guards];
 
@@ -182,7 +179,7 @@ fn cells(samples: &[Sample], case: CrowdCase, load: f64, subject: CrowdSubject) 
     let of = |figure| median(samples, &case.name_at(load), subject, figure);
     let cell = |figure| of(figure).map_or(String::new(), |value| format!("{value:.0}"));
     let over = if of(HAS_RECOVERED).is_some_and(|has| has < 1.0) { "over " } else { "" };
-    let warning = if of(BUSY)? >= BUSY_PERCENT_MAX { ", **the machine was full**" } else { "" };
+    let warning = if of(BUSY)? >= FULL_PERCENT { ", **the machine was full**" } else { "" };
     let cells = [
         cell(WHOLE),
         // The other guard has no limit.

@@ -114,8 +114,8 @@ impl<'a> CrowdService<'a> {
             };
             rough.assign_roles_behind(&machine.lab.dir().join("state"), guards)?;
             let log = logs.join("rustbalance.log");
-            let (config, onion) = start_configured(&machine, binary, &recipe("toml")?, &log)?;
-            Ok((Some((binary, config)), onion))
+            let ours = start_configured(&machine.lab, binary, &recipe("toml")?, &log)?;
+            Ok((Some((binary, ours.config)), ours.onion))
         };
         let port = |number| SocketAddr::from(([127, 0, 0, 1], FIRST_SOCKS_PORT + number));
         let socks = Vec::from_iter((0..inputs.level.pick(1, 3, 3)).map(port));

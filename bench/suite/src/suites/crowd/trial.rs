@@ -19,12 +19,12 @@ use rustbalance_load::{
 use sha2::{Digest as _, Sha256};
 
 use super::NAME;
-use super::figures::{BUSY, FULL_AFTER, LIMIT_USED, OF_WHAT_FITS};
+use super::figures::{FULL_AFTER, LIMIT_USED, OF_WHAT_FITS};
 use super::plan::{AFTERWARDS, CrowdCase, OBJECTS};
 use super::service::{CrowdService, OBJECT, PAGE, SMALL_PAGE, SentBytes, SiteFile};
 use super::tally::{self, Attempt, has_full_link};
 use crate::bench::Level;
-use crate::cost::machine_busy;
+use crate::cost::{BUSY, machine_busy};
 use crate::sample::{STUCK, Values};
 use crate::suites::steady::production::sleep_until;
 

@@ -161,9 +161,9 @@ impl Stage {
         let machine = self.rough.machine()?;
         let dir = machine.lab.dir();
         self.rough.assign_roles_with(&dir.join("state"), second_layer)?;
-        let (_, onion) = start_ours(&machine, binary, &self.backend, tables, dir)
+        let ours = start_ours(&machine.lab, binary, &self.backend, tables, &dir.join("far.log"))
             .with_context(|| name.to_owned())?;
-        Ok(Service { name: name.to_owned(), onion, machine })
+        Ok(Service { name: name.to_owned(), onion: ours.onion, machine })
     }
 
     fn wait_until_served(&self, service: &Service) -> Result<()> {

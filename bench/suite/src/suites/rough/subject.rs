@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result};
 use rustbalance_lab::open_loop::{PORT, fetch_page};
 use rustbalance_lab::rough::{Machine, Rough};
-use rustbalance_lab::{Client, ClientCheck, OnionService, wait_until};
+use rustbalance_lab::{Client, ClientCheck, Lab, OnionService, wait_until};
 
 use crate::inside;
 use crate::suites::steady::case::Program;
@@ -56,6 +56,16 @@ enum Process {
     Tor(OnionService),
 }
 
+/// A RustBalance that is ready.
+pub(crate) struct Started {
+    /// Its configuration file.
+    pub config: PathBuf,
+    /// Its address, with `.onion`.
+    pub onion: String,
+    /// Its process.
+    pub pid: u32,
+}
+
 impl Subject {
     /// Starts a program with its defaults, and its clients. RustBalance's log goes to `logs`.
     pub(crate) fn start(
@@ -70,9 +80,9 @@ impl Subject {
         let backend = machine.lab.pattern_backend()?;
         let (process, onion) = if program == Program::RustBalance {
             rough.assign_roles(&machine.lab.dir().join("state"))?;
-            let logs = logs.unwrap_or(machine.lab.dir());
-            let (config, onion) = start_ours(&machine, binary, &backend, "", logs)?;
-            (Process::Ours { binary: binary.to_owned(), config }, onion)
+            let log = logs.unwrap_or(machine.lab.dir()).join("rough.log");
+            let ours = start_ours(&machine.lab, binary, &backend, "", &log)?;
+            (Process::Ours { binary: binary.to_owned(), config: ours.config }, ours.onion)
         } else {
             let service = rough.c_tor(&machine, vec![(PORT, backend)])?;
             (Process::Tor(service.clone()), service.hostname)
@@ -122,30 +132,29 @@ impl Subject {
     }
 }
 
-/// Starts RustBalance with further `tables`, and the directory `state` of its machine. Returns its
-/// configuration file and its address once it is ready.
+/// Starts RustBalance with further `tables`, and the directory `state` of its machine. Returns once
+/// it is ready.
 pub(crate) fn start_ours(
-    machine: &Machine,
+    machine: &Lab,
     binary: &Path,
     backend: &str,
     tables: &str,
-    logs: &Path,
-) -> Result<(PathBuf, String)> {
+    log: &Path,
+) -> Result<Started> {
     let text = format!(
         "[[service]]\n[[service.port]]\nvirtual = {PORT}\nbackends = [{backend:?}]\n{tables}"
     );
-    std::fs::create_dir_all(logs)?;
-    start_configured(machine, binary, &text, &logs.join("rough.log"))
+    log.parent().map_or(Ok(()), std::fs::create_dir_all)?;
+    start_configured(machine, binary, &text, log)
 }
 
 /// As [`start_ours`], with this `text` as the configuration and a log at `path`.
 pub(crate) fn start_configured(
-    machine: &Machine,
+    lab: &Lab,
     binary: &Path,
     text: &str,
     path: &Path,
-) -> Result<(PathBuf, String)> {
-    let lab = &machine.lab;
+) -> Result<Started> {
     let config = lab.dir().join("rustbalance.toml");
     std::fs::write(&config, format!("state_dir = \"state\"\n{text}{}", lab.arti_toml()))?;
     let log = File::create(path)?;
@@ -158,5 +167,5 @@ pub(crate) fn start_configured(
     wait_until("ready", START_SECONDS_MAX, || is_over().then_some(())).with_context(read)?;
     let status = inside::status(binary, &config).with_context(read)?;
     let onion = status["services"][0]["onion"].as_str().context("the status has no address")?;
-    Ok((config, onion.to_owned()))
+    Ok(Started { config, onion: onion.to_owned(), pid: child.id() })
 }

@@ -119,12 +119,9 @@ impl fmt::Display for Case {
 }
 
 impl FromStr for Case {
-    type Err = String;
+    type Err = ();
 
-    fn from_str(name: &str) -> Result<Case, String> {
-        Case::possible().find(|case| case.to_string() == name).ok_or_else(|| {
-            let names: Vec<String> = Case::possible().map(|case| case.to_string()).collect();
-            format!("the cases are {}", names.join(", "))
-        })
+    fn from_str(name: &str) -> Result<Case, ()> {
+        Case::possible().find(|case| case.to_string() == name).ok_or(())
     }
 }

@@ -26,7 +26,12 @@ pub(crate) struct Machine {
 impl Machine {
     /// Makes a machine that is [`LATENCY`] from the relays.
     pub(crate) fn new(lab: &Lab) -> Result<Machine> {
-        lab.far(LATENCY).map(|(lab, far)| Machine { lab, far })
+        Machine::with_latency(lab, LATENCY)
+    }
+
+    /// Makes a machine that is so far from the relays.
+    pub(crate) fn with_latency(lab: &Lab, latency: Latency) -> Result<Machine> {
+        lab.far(latency).map(|(lab, far)| Machine { lab, far })
     }
 }
 

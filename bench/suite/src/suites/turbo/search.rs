@@ -17,6 +17,7 @@ use super::SCALE;
 use super::draw::RelayLimits;
 use super::figures::{IS_MACHINE_FULL, MODEL, RATE};
 use crate::bench::{Level, cost_of};
+use crate::cost::FULL_PERCENT;
 use crate::sample::{STUCK, Values};
 use crate::site::{SMOKE_PATIENCE, Site, WEB};
 use crate::subject::Subject;
@@ -31,8 +32,6 @@ const LOWEST_RATE: f64 = 0.25;
 const STEP: f64 = 1.25;
 /// The search begins at no more than so many visitors a second for each core.
 const FIRST_RATE_PER_CORE: f64 = 1.5;
-/// From this part of all CPUs on, the machine may be the limit in place of the subject.
-const MACHINE_FULL_PERCENT: f64 = 85.0;
 
 /// The search for one subject that serves.
 pub(super) struct Search<'a> {
@@ -80,7 +79,7 @@ impl Search<'_> {
         let last = outcomes.iter().filter(|(step, _)| *step <= above).max_by_key(|(step, _)| *step);
         let (_, last) = last.expect("the search has tried the highest step, or the one above");
         let mbit = |rate: f64| rate * FILE_BYTES as f64 * 8e-6 * f64::from(SCALE);
-        let is_machine_full = !last.has_passed && last.machine_percent >= MACHINE_FULL_PERCENT;
+        let is_machine_full = !last.has_passed && last.machine_percent >= FULL_PERCENT;
         Ok(Values::from([
             (RATE, highest.map_or(0.0, |step| mbit(rate(step)))),
             (MODEL, mbit(visitors(self.limits.model_kb))),

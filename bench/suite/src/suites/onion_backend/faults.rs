@@ -1,0 +1,251 @@
+//! The faults of a backend, and the time until visitors get pages again. The visitors' circuits to
+//! the front end stay open, so that time is the front end's alone.
+
+use std::sync::Arc;
+use std::thread::{JoinHandle, sleep};
+use std::time::{Duration, Instant, SystemTime};
+
+use anyhow::{Result, bail};
+use nix::sys::signal::Signal;
+use rustbalance_lab::Client;
+use rustbalance_lab::control::Control;
+use rustbalance_lab::open_loop::PORT;
+
+use super::figures::{FAULT_TIME, HAS_RECOVERED, RECOVERY};
+use super::stage::{Chain, Stage, Visitor, WebFile};
+use crate::bench::Level;
+use crate::sample::Values;
+use crate::suites::steady::deployment::signal;
+
+/// Pages come again with the first of so many requests in a row that get one. Each is of another
+/// visitor, so that a front end with several cores or circuits has to have mended them all.
+const IN_A_ROW: usize = 8;
+/// The time between two requests.
+const REQUEST_INTERVAL: Duration = Duration::from_secs(1);
+/// The longest wait for pages.
+const RECOVERY_MAX: Duration = Duration::from_secs(120);
+/// The longest wait for an introduction that can be lost.
+const INTRODUCTION_WAIT_MAX: Duration = Duration::from_secs(90);
+/// The time after which every program in a fast lab has a consensus of the new time period: the
+/// last one of the old period has expired 20 s after its end.
+const CONSENSUS_TIME: Duration = Duration::from_secs(45);
+/// The pause between two steps at the backend's control port. A C tor relay can hold back the
+/// second of two DESTROY cells that it gets at once.
+const STEP_PAUSE: Duration = Duration::from_millis(20);
+
+/// What happens to the backend.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fault {
+    /// It closes its circuits, and does not answer the next introduction.
+    Introduction,
+    /// It closes its circuits, soon after a new time period has begun.
+    Period,
+    /// It freezes with its links open, and another machine publishes its address.
+    Takeover,
+}
+
+/// A request that has ended, with times since the first request.
+#[derive(Clone, Copy, Debug)]
+struct Outcome {
+    /// When it began.
+    begun: Duration,
+    /// How long its page took, if that came.
+    time: Option<Duration>,
+}
+
+/// Requests at a fixed rate, of which none waits for another.
+struct Requests<'a> {
+    /// They take turns.
+    visitors: &'a [Visitor],
+    /// What they ask for.
+    page: &'a Arc<WebFile>,
+    /// When the first began.
+    first: Instant,
+    /// The outcome of each request, once it has one.
+    outcomes: Vec<Option<Outcome>>,
+    /// Those under way, by their numbers. They end with the front end at the latest.
+    pending: Vec<(usize, JoinHandle<Outcome>)>,
+}
+
+/// Applies a fault to the backend of one subject, and waits for pages.
+///
+/// # Errors
+/// When the visitors get no first page, or the fault cannot be applied.
+pub(super) fn measure(stage: &Stage, chain: &Chain, fault: Fault) -> Result<Values> {
+    let spare = (fault == Fault::Takeover).then(|| stage.machine()).transpose()?;
+    let spare = spare.as_ref().map(|machine| machine.lab.client("spare")).transpose()?;
+    let visitors = stage.visitors(chain, IN_A_ROW)?;
+    let mut values = Values::new();
+    if fault == Fault::Period && stage.level != Level::Smoke {
+        let wait = until_next_period(stage.lab.period(), Duration::ZERO) + CONSENSUS_TIME;
+        eprintln!("waiting {} s for a new time period", wait.as_secs());
+        let mut requests = Requests::new(&visitors, &stage.page);
+        requests.make_while(|requests| requests.first.elapsed() < wait);
+        values.insert("failed_requests_before", requests.failed() as f64);
+    }
+    let mut requests = Requests::new(&visitors, &stage.page);
+    let applied = std::thread::scope(|scope| {
+        let applying = scope.spawn(|| match (&spare, fault) {
+            (Some(spare), _) => take_over(stage, chain, spare),
+            (None, Fault::Introduction) => lose_introduction(&mut chain.backend.control()?),
+            (None, _) => close_joined(&mut chain.backend.control()?).map(|()| Instant::now()),
+        });
+        requests.make_while(|_| !applying.is_finished());
+        applying.join().expect("no fault panics")
+    });
+    let applied = applied?.saturating_duration_since(requests.first);
+    let most = stage.level.pick(Duration::ZERO, RECOVERY_MAX, RECOVERY_MAX);
+    let seconds = |requests: &Requests<'_>| {
+        pages_again(&requests.outcomes).map_or(most, |at| at.saturating_sub(applied).min(most))
+    };
+    // A row whose pages come by then has all its outcomes after this further time.
+    let row_time = REQUEST_INTERVAL * IN_A_ROW as u32;
+    requests
+        .make_while(|requests| requests.first.elapsed() < applied + seconds(requests) + row_time);
+    values.extend([
+        (RECOVERY, seconds(&requests).as_secs_f64()),
+        (HAS_RECOVERED, f64::from(seconds(&requests) < most)),
+        (FAULT_TIME, applied.as_secs_f64()),
+        ("failed_requests", requests.failed() as f64),
+    ]);
+    Ok(values)
+}
+
+/// Returns the wait for the next time period of this length, from a time that is `later` than now.
+pub(super) fn until_next_period(period: Duration, later: Duration) -> Duration {
+    let then = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default() + later;
+    // The periods begin half a period after the epoch.
+    period - Duration::from_secs((then + period / 2).as_secs() % period.as_secs())
+}
+
+impl<'a> Requests<'a> {
+    fn new(visitors: &'a [Visitor], page: &'a Arc<WebFile>) -> Requests<'a> {
+        Requests {
+            visitors,
+            page,
+            first: Instant::now(),
+            outcomes: Vec::new(),
+            pending: Vec::new(),
+        }
+    }
+
+    /// Begins requests for as long as `goes_on` says.
+    fn make_while(&mut self, goes_on: impl Fn(&Self) -> bool) {
+        while goes_on(self) {
+            let (number, first) = (self.outcomes.len(), self.first);
+            let visitor = self.visitors[number % self.visitors.len()].clone();
+            let page = Arc::clone(self.page);
+            let request = move || {
+                let begun = first.elapsed();
+                Outcome { begun, time: visitor.fetch(&page).ok().map(|()| first.elapsed() - begun) }
+            };
+            self.outcomes.push(None);
+            self.pending.push((number, std::thread::spawn(request)));
+            sleep(REQUEST_INTERVAL);
+            for (number, thread) in self.pending.extract_if(.., |(_, thread)| thread.is_finished())
+            {
+                self.outcomes[number] = Some(thread.join().expect("no visitor panics"));
+            }
+        }
+    }
+
+    /// Counts those that have ended without a page.
+    fn failed(&self) -> usize {
+        self.outcomes.iter().flatten().filter(|outcome| outcome.time.is_none()).count()
+    }
+}
+
+/// Returns when pages came again: the beginning of [`IN_A_ROW`] requests that all got one, plus the
+/// time of the slowest. So requests that wait in the front end count until their pages arrive.
+fn pages_again(outcomes: &[Option<Outcome>]) -> Option<Duration> {
+    let of_row = |row: &[Option<Outcome>]| {
+        let times = row.iter().map(|outcome| (*outcome)?.time).collect::<Option<Vec<_>>>()?;
+        Some(row[0]?.begun + times.into_iter().max()?)
+    };
+    outcomes.windows(IN_A_ROW).filter_map(of_row).min()
+}
+
+/// Closes the backend's circuits until it has an introduction, whose circuit to the rendezvous
+/// point is closed before it arrives. Returns when that was.
+fn lose_introduction(tor: &mut Control) -> Result<Instant> {
+    let end = Instant::now() + INTRODUCTION_WAIT_MAX;
+    let mut lost = None;
+    while Instant::now() < end {
+        // C tor builds such a circuit again as it closes the first.
+        while let Some(circuit) = circuits(tor, "HSSR_CONNECTING")?.first() {
+            close(tor, circuit);
+            lost = lost.or(Some(Instant::now()));
+        }
+        close_joined(tor)?;
+        if let Some(lost) = lost {
+            return Ok(lost);
+        }
+        sleep(STEP_PAUSE);
+    }
+    bail!("no introduction has reached the backend since it closed its circuits")
+}
+
+/// Closes the circuits that the backend has to its clients.
+fn close_joined(tor: &mut Control) -> Result<()> {
+    for circuit in circuits(tor, "HSSR_JOINED")? {
+        close(tor, &circuit);
+        sleep(STEP_PAUSE);
+    }
+    Ok(())
+}
+
+/// Returns the numbers of the circuits with this `HS_STATE` (control-spec 4.1.1).
+fn circuits(tor: &mut Control, state: &str) -> Result<Vec<String>> {
+    let answer = tor.command("GETINFO circuit-status")?.join("\n");
+    let field = format!("HS_STATE={state}");
+    let lines = answer.trim_start_matches("circuit-status=").lines();
+    let lines = lines.filter(|line| line.split(' ').any(|word| word == field));
+    Ok(lines.filter_map(|line| Some(line.split_once(' ')?.0.to_owned())).collect())
+}
+
+fn close(tor: &mut Control, circuit: &str) {
+    // It may have closed by itself.
+    let _ = tor.command(&format!("CLOSECIRCUIT {circuit}"));
+}
+
+/// Freezes the backend, and gives its key to the `spare` tor. Returns when the first HSDir had the
+/// descriptor of that one.
+fn take_over(stage: &Stage, chain: &Chain, spare: &Client) -> Result<Instant> {
+    signal(chain.backend.pid(), Signal::SIGSTOP)?;
+    let mut tor = spare.control()?;
+    tor.command("SETEVENTS HS_DESC")?;
+    tor.command(&format!(
+        "SETCONF HiddenServiceDir={:?} HiddenServicePort=\"{PORT} {}\"",
+        chain.backend_dir, stage.web_server
+    ))?;
+    tor.wait_for_event("HS_DESC UPLOADED ")?;
+    Ok(Instant::now())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Duration, Outcome, pages_again};
+
+    /// Returns the seconds until pages come again, for a request in each of 60 s.
+    fn seconds(time_of: impl Fn(u64) -> Option<u64>) -> Option<u64> {
+        let outcome = |second| {
+            let time = time_of(second).map(Duration::from_secs);
+            Some(Outcome { begun: Duration::from_secs(second), time })
+        };
+        Some(pages_again(&Vec::from_iter((0..60).map(outcome)))?.as_secs())
+    }
+
+    #[test]
+    fn pages_come_again_when_every_visitor_has_one() {
+        assert_eq!(seconds(|_| Some(2)), Some(2));
+        assert_eq!(seconds(|second| (second >= 40).then_some(2)), Some(42));
+        // All requests wait in the front end, or those of one of two cores.
+        let waits = |second: u64| Some(30_u64.saturating_sub(second).max(2));
+        assert_eq!(seconds(waits), Some(30));
+        assert_eq!(
+            seconds(|second| if second % 2 == 0 { waits(second) } else { Some(2) }),
+            Some(29)
+        );
+        assert_eq!(seconds(|second| (second % 8 != 0).then_some(2)), None);
+    }
+}
