@@ -166,9 +166,12 @@ fn seal(socket: &Path, fd: Option<RawFd>) -> anyhow::Result<()> {
     }
     if !answer.sealed.is_empty() {
         print_stdout(&(answer.sealed.join("\n") + "\n"));
+    }
+    if !answer.sealed.is_empty() || answer.failures.is_empty() {
         eprintln!(
-            "warning: earlier backups and snapshots still have the plain keys, and so may an SSD \
-             or a file system that copies on write"
+            "warning: other copies of the keys are still plain: in tor's HiddenServiceDir or \
+             wherever a key came from, in earlier backups and snapshots, and perhaps on an SSD or \
+             a file system that copies on write"
         );
     }
     answer.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));

@@ -38,6 +38,11 @@ fn a_running_service_is_sealed_once_its_disk_allows_and_starts_locked() {
     assert_eq!(old_bytes, [0; 96]);
     process.signal(Signal::SIGHUP);
     fails(server.vault("seal", "another"), "no passphrase was changed");
+    // The process knows only its own files, so it promises nothing about the machine.
+    for said in [answer, server.vault("seal", PASSPHRASE)] {
+        assert!(said.code == 0 && !said.err.contains("this machine"), "{said:?}");
+        assert!(said.err.contains("still plain: in tor's HiddenServiceDir"), "{said:?}");
+    }
     assert_eq!(server.keys()["state"], "open");
 
     drop(process);

@@ -117,11 +117,12 @@ impl Vault {
             _ if with_file.is_empty() => {}
             None => answer.wants_passphrase = true,
             Some(passphrase) => self.check_passphrase(&with_file, passphrase).map_err(|error| {
-                let text = format!("no key is plain, and no passphrase was changed: {error}");
+                let text =
+                    format!("nothing is left to seal, and no passphrase was changed: {error}");
                 AdminError::new(AdminErrorKind::Key, text)
             })?,
         }
-        answer.warnings.push("no key on this machine is plain; nothing was changed".to_owned());
+        answer.warnings.push("no service has a plain key file; nothing was changed".to_owned());
         Ok(())
     }
 
