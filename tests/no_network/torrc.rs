@@ -5,6 +5,7 @@ mod clients;
 mod control;
 mod generated;
 mod input;
+mod install;
 mod keys;
 mod names;
 mod protections;

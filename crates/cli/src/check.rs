@@ -130,6 +130,15 @@ fn check(args: &CheckArgs, out: &mut impl Write, err: &mut impl Write) -> std::i
     Ok(0)
 }
 
+/// Fails if `run` would refuse `config` for a lasting reason.
+pub(crate) fn would_start(config: &FullConfig) -> anyhow::Result<()> {
+    let mut problems = preflight::problems(config).into_iter();
+    match problems.find(|problem| problem.lasts == Lasts::Always) {
+        Some(problem) => anyhow::bail!("RustBalance would not start: {}", problem.text),
+        None => Ok(()),
+    }
+}
+
 /// Prints what a start with this configuration would do, where that may surprise the operator.
 fn print_notes(
     config: &FullConfig,

@@ -1,5 +1,7 @@
 //! `rustbalance import`: converts another program's configuration to RustBalance's, and prints it.
-//! Warnings go to standard error; nothing is written or started.
+//! Warnings go to standard error; nothing is started, and only [`install`] writes files.
+
+mod install;
 
 use std::fmt::Display;
 use std::io::Write;
@@ -11,6 +13,7 @@ use rustbalance_config::ConfigError;
 use rustbalance_vault::authorized_clients::AuthorizedClients;
 use rustbalance_vault::{KeyError, KeyFormat, KeyFormatError, MasterKey, OnionAddress};
 
+use self::install::InstallArgs;
 use crate::args::{EXIT_CONFIG, EXIT_FAILED};
 use crate::importers::first_rustbalance::FirstRustBalance;
 use crate::importers::onionbalance::OnionBalance;
@@ -19,13 +22,14 @@ use crate::key::GOBALANCE_LEAKS;
 
 /// The description at the top of `import --help`.
 pub(crate) const LONG: &str = "Convert another program's configuration and print the result, with \
-    comments on the differences; start and write nothing.\n\n\
+    comments on the differences; start nothing, and write nothing without --install.\n\n\
     Warnings go to stderr. Exits with 0, or with 78 and one line on stderr for each thing that \
     cannot be read: file, line, key, reason and what to do.";
 
 /// Arguments of `import`.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
+    rustbalance import torrc /etc/tor/torrc --install\n  \
     rustbalance import torrc /etc/tor/torrc > rustbalance.toml\n  \
     rustbalance import onionbalance /etc/onionbalance/config.yaml > rustbalance.toml\n  \
     rustbalance import gobalance /etc/gobalance/config.yaml > rustbalance.toml\n  \
@@ -72,11 +76,19 @@ pub(crate) enum ImportSubcommand {
         /// times
         #[arg(long, value_name = "OPTION", value_delimiter = ',')]
         without: Vec<String>,
+        /// Where the result goes, if it is not printed.
+        #[command(flatten)]
+        install: InstallArgs,
     },
 }
 
 /// Runs `rustbalance import`. Exits with 0, or with 78 if the file cannot be read.
 pub(crate) fn run(args: &ImportArgs) -> ExitCode {
+    if let ImportSubcommand::Torrc { file, without, install } = &args.command
+        && install.install
+    {
+        return install::run(file, without, install);
+    }
     let mut out = std::io::stdout().lock();
     let mut err = std::io::stderr().lock();
     // If the output is closed, the exit code alone reports the error.
@@ -101,7 +113,10 @@ fn import(
         ImportSubcommand::RustbalanceV0 { file } => {
             print(convert_first_rustbalance(file), out, err)
         }
-        ImportSubcommand::Torrc { file, without } => print(torrc::import(file, without), out, err),
+        ImportSubcommand::Torrc { file, without, .. } => {
+            let import = torrc::import(file, without, Path::new(""));
+            print(import.map(|import| (import.text(), import.warnings)), out, err)
+        }
     }
 }
 

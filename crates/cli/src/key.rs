@@ -6,7 +6,7 @@
 
 mod csr;
 mod files;
-mod service_directory;
+pub(crate) mod service_directory;
 
 use std::io::{IsTerminal as _, Write};
 use std::os::fd::{AsFd as _, RawFd};

@@ -7,6 +7,7 @@
 //! | `passed` | file descriptors inherited from systemd, or from another RustBalance process |
 //! | `logging`, `log_*`, `journal`, `event_log` | the log |
 //! | `configuration`, `onionbalance` | load the configuration that the arguments name |
+//! | `config_file` | changes a configuration file, for `import` and `cluster` |
 //! | `importers` | convert the configurations of other programs, such as a torrc |
 //! | `generate` | writes the files of C tor, OnionBalance and HAProxy, for `ctor generate` |
 //! | `local_backends` | try the backends on this machine, for `check` and `doctor` |
@@ -29,6 +30,7 @@ mod circuit;
 mod client;
 mod cluster;
 mod completions;
+mod config_file;
 mod configuration;
 mod ctor;
 mod descriptor;

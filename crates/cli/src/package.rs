@@ -11,6 +11,19 @@ use crate::service_user::ServiceUser;
 /// The configuration that `rustbalance.service` runs.
 pub(crate) const PACKAGE_FILE: &str = "/etc/rustbalance/rustbalance.toml";
 
+/// The services of that configuration as the package has it.
+const PACKAGE_SERVICES: &str = "[{ name = 'main', port = [{ virtual = 80, hello = true }] }]";
+
+/// Whether a file's `services` are still the package's, which a command may replace.
+pub(crate) fn is_built_in_page(services: &toml::Value) -> bool {
+    PACKAGE_SERVICES.parse::<toml::Value>().is_ok_and(|package| package == *services)
+}
+
+/// Loads `text` as the unit that runs `file` would, if the file had that text.
+pub(crate) fn load_text(text: &str, file: &Path) -> Result<FullConfig, ConfigError> {
+    with_unit_state_dir(FullConfig::from_text(text, file)?, file)
+}
+
 /// Returns the package's configuration file, if it exists.
 pub(crate) fn file() -> Option<&'static Path> {
     Some(Path::new(PACKAGE_FILE)).filter(|file| file.exists())

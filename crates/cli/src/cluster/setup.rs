@@ -4,8 +4,6 @@
 //! The service cannot write its configuration, so the operator's command does, once. Nothing is
 //! synchronised later. All work in the state directory is done as the [`ServiceUser`].
 
-mod attributes;
-mod config_file;
 mod init;
 mod installation;
 mod join;

@@ -8,7 +8,8 @@
 //! Called by the commands `import` and `check`. Writes no file and reads no secret key.
 //!
 //! tor's key files belong to tor's user, so the output does not use them in place. It begins with
-//! `rustbalance key import` commands that copy the keys, and refers to those copies.
+//! `rustbalance key import` commands that copy the keys, and refers to those copies. With
+//! `--install`, the command `import` makes the copies itself.
 
 mod control;
 mod include;
@@ -34,7 +35,8 @@ use crate::limits::{CONFIG_FILE_BYTES_MAX, CONFIGURED_SERVICES_MAX, TORRC_BYTES_
 const HEAD: &str = "\
 # Made from a torrc by `rustbalance import torrc`. RustBalance takes over the onion services, and
 # is no SOCKS proxy or relay. Options from tor's command line or from its defaults file were not
-# read. Stop tor's services before the start: two publishers replace each other's descriptors.
+# read. Before the start, add `PublishHidServDescriptors 0` to the torrc and reload tor: two
+# publishers replace each other's descriptors.
 ";
 
 /// The comment before the commands that copy the keys.
@@ -44,8 +46,33 @@ const KEYS_HEAD: &str = "\
 #
 ";
 
-/// Converts a torrc, and returns the RustBalance configuration as TOML, and warnings. `without` has
-/// the names of the torrc options to ignore, as given with `--without`.
+/// A converted torrc.
+pub(crate) struct TorrcImport {
+    pub(crate) services: Vec<TorrcService>,
+    /// The TOML after the services: comments on ignored options, then the process-wide tables.
+    pub(crate) process: String,
+    pub(crate) warnings: Vec<String>,
+}
+
+impl TorrcImport {
+    /// Returns the whole configuration as TOML.
+    pub(crate) fn text(&self) -> String {
+        let TorrcImport { services, process, .. } = self;
+        let mut text = HEAD.to_owned();
+        if !services.is_empty() {
+            text.push_str(KEYS_HEAD);
+        }
+        text.extend(services.iter().map(|service| format!("#   {}\n", service.key_import_command)));
+        text.extend(services.iter().map(|service| format!("\n{}", service.text)));
+        if !process.is_empty() {
+            text.push_str(&format!("\n{process}"));
+        }
+        text
+    }
+}
+
+/// Converts a torrc. `without` has the names of the torrc options to ignore, as given with
+/// `--without`. The result expects each service's key in a directory of its own below `keys`.
 ///
 /// # Errors
 /// A file cannot be read, a line is invalid, or an option that protects the services cannot be
@@ -53,10 +80,11 @@ const KEYS_HEAD: &str = "\
 pub(crate) fn import(
     file: &Path,
     without: &[String],
-) -> Result<(String, Vec<String>), TorrcRefusal> {
+    keys: &Path,
+) -> Result<TorrcImport, TorrcRefusal> {
     let mut report = TorrcReport::default();
     let lines = include::read(file, &mut report)?;
-    convert(file, &lines, without, report)
+    convert(file, &lines, without, keys, report)
 }
 
 /// Like [`import`], but converts `text` and drops its `%include` lines. `value_for` gets each
@@ -77,7 +105,9 @@ pub(crate) fn import_text(
             ..line
         })
         .collect();
-    convert(Path::new("torrc"), &lines, without, TorrcReport::default())
+    let import =
+        convert(Path::new("torrc"), &lines, without, Path::new(""), TorrcReport::default())?;
+    Ok((import.text(), import.warnings))
 }
 
 /// Converts the options of a torrc and of its included files.
@@ -85,8 +115,9 @@ fn convert(
     file: &Path,
     lines: &[TorrcLine],
     without: &[String],
+    keys: &Path,
     mut report: TorrcReport,
-) -> Result<(String, Vec<String>), TorrcRefusal> {
+) -> Result<TorrcImport, TorrcRefusal> {
     let is_left_out = |line: &&TorrcLine| {
         without.iter().any(|name| line.is(name) || line.is(names::option(name).unwrap_or(name)))
     };
@@ -97,14 +128,7 @@ fn convert(
     let (service_lines, process_lines): (Vec<_>, Vec<_>) =
         lines.into_iter().partition(|line| line.option.is_some_and(process::is_service_option));
     let refused = |problem: &str| Err(TorrcRefusal::at(&printable_path(file), problem));
-    let services = convert_services(&service_lines, &mut report);
-    let mut text = HEAD.to_owned();
-    if !services.is_empty() {
-        text.push_str(KEYS_HEAD);
-    }
-    text.extend(services.iter().map(|service| format!("#   {}\n", service.key_import_command)));
-    text.extend(services.iter().map(|service| format!("\n{}", service.text)));
-    // The text after the services: comments on ignored options, then the process-wide tables.
+    let services = convert_services(&service_lines, keys, &mut report);
     let mut rest = String::new();
     for line in left_out {
         report.warn(line, format_args!("left out by --without{}", omission_note(line)));
@@ -112,9 +136,6 @@ fn convert(
     }
     let process = process::convert(&process_lines, !service_lines.is_empty(), &mut report);
     rest.push_str(&process.text);
-    if !rest.is_empty() {
-        text.push_str(&format!("\n{rest}"));
-    }
     let warnings = report.finish()?;
     if services.is_empty() && !process.has_control_port {
         return refused(
@@ -122,12 +143,14 @@ fn convert(
              address; give the torrc of an onion service or of a program that adds some",
         );
     }
+    let import = TorrcImport { services, process: rest, warnings };
+    let text = import.text();
     if text.len() > CONFIG_FILE_BYTES_MAX {
         return refused("its configuration would be too large to be read; import fewer lines");
     }
     check_result(&text, file, |_| false)
         .map_err(|error| TorrcRefusal::from_config_error(&error))?;
-    Ok((text, warnings))
+    Ok(import)
 }
 
 /// Reports a name that resolves to no single option of tor. It is an error if the name may be an
@@ -177,7 +200,11 @@ pub(crate) fn is_torrc(file: &Path) -> bool {
 }
 
 /// Groups the `HiddenService*` lines by `HiddenServiceDir`, and converts each group to a service.
-fn convert_services(lines: &[&TorrcLine], report: &mut TorrcReport) -> Vec<TorrcService> {
+fn convert_services(
+    lines: &[&TorrcLine],
+    keys: &Path,
+    report: &mut TorrcReport,
+) -> Vec<TorrcService> {
     // In a torrc, a `/` before an option's name clears the option's earlier values.
     for line in lines.iter().filter(|line| line.clears) {
         report.refuse(line, "a / before an option of a service is not read; remove the line");
@@ -191,7 +218,7 @@ fn convert_services(lines: &[&TorrcLine], report: &mut TorrcReport) -> Vec<Torrc
             break;
         }
         if first.is(DIRECTORY) {
-            services.extend(TorrcService::new(lines, &services, report));
+            services.extend(TorrcService::new(lines, &services, keys, report));
         } else {
             report.refuse(first, "no HiddenServiceDir stands above it; write one first");
         }

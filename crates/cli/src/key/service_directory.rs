@@ -1,5 +1,5 @@
-//! Imports a `HiddenServiceDir` of C tor for `rustbalance key import`. Copies the key and also the
-//! authorized clients, so that a private service is not mistaken for a public service afterwards.
+//! Imports a `HiddenServiceDir` of C tor for `key import` and `import torrc --install`. Copies the
+//! key and also the authorized clients, so that a private service is not mistaken for a public one.
 //!
 //! The directory may belong to tor's user. The key file must have the same owner as the directory,
 //! so that root never copies a key that tor could not read. Nothing in the directory is changed.
@@ -29,7 +29,7 @@ pub(super) const KEY_FILE: &str = "hs_ed25519_secret_key";
 const PERMISSION_ADVICE: &str = "import as root, or as tor's user";
 
 /// The contents of a `HiddenServiceDir` that are copied.
-pub(super) struct ServiceDirectory {
+pub(crate) struct ServiceDirectory {
     /// The service's master key.
     pub key: MasterKey,
     /// The authorized clients.
@@ -38,7 +38,7 @@ pub(super) struct ServiceDirectory {
 
 impl ServiceDirectory {
     /// Reads and validates the key and the authorized clients in `directory`.
-    pub(super) fn read(directory: &Path) -> anyhow::Result<ServiceDirectory> {
+    pub(crate) fn read(directory: &Path) -> anyhow::Result<ServiceDirectory> {
         let key = read_master_key(directory)?;
         let clients_dir = directory.join(AUTHORIZED_CLIENTS);
         let clients = client_files(directory).map_err(|error| match error.listing_error() {
@@ -56,9 +56,24 @@ impl ServiceDirectory {
     /// Writes the key to `key_file` and the authorized clients next to it, creating the directory
     /// if necessary.
     pub(super) fn write(&self, key_file: &Path) -> anyhow::Result<()> {
+        self.write_as(&ServiceUser::of_key_file(key_file), key_file)
+    }
+
+    /// As [`Self::write`], with the rights of `user`.
+    pub(crate) fn write_as(&self, user: &ServiceUser, key_file: &Path) -> anyhow::Result<()> {
         let input = (key_file, self.key.to_tor_file_bytes(), &self.clients);
-        ServiceUser::of_key_file(key_file)
-            .run(input, |(key_file, key, clients)| write_files(key_file, &key, clients))
+        user.run(input, |(key_file, key, clients)| write_files(key_file, &key, clients))
+    }
+
+    /// Whether `user` finds this directory's key in `key_file`, plain or sealed.
+    pub(crate) fn has_key_of(&self, user: &ServiceUser, key_file: &Path) -> anyhow::Result<bool> {
+        user.run((key_file, self.key.onion_address()), |(key_file, address)| {
+            let address_file = file::sealed_address_file(key_file);
+            Ok(match MasterKey::load(key_file) {
+                Ok(key) => key.onion_address() == address,
+                Err(_) => has_contents(&address_file, format!("{address}\n").as_bytes()),
+            })
+        })
     }
 }
 

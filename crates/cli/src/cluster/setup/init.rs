@@ -15,10 +15,10 @@ use rustbalance_admin::client;
 use rustbalance_cluster::files::{self, StoredMembership};
 use rustbalance_config::FullConfig;
 
-use super::config_file::ConfigFile;
-use super::installation::{Installation, check_listen, wait_for_node};
+use super::installation::{Installation, check_listen, set_node, wait_for_node};
 use crate::args::Target;
 use crate::cluster::args::InitArgs;
+use crate::config_file::ConfigFile;
 use crate::errors::Context as _;
 use crate::output::print_stdout;
 use crate::target::is_same_file;
@@ -67,7 +67,7 @@ pub(crate) fn run(args: &InitArgs, target: &Target, confirmation: &str) -> anyho
 /// Sets the keys of the flags. A key that neither a flag nor the file gives gets the value that
 /// suits three nodes.
 fn add_tables(file: &mut ConfigFile, args: &InitArgs) {
-    file.set_node(&args.node);
+    set_node(file, &args.node);
     if let Some(profile) = &args.profile {
         file.set("cluster.profile", profile.as_str());
     }

@@ -13,11 +13,12 @@ use rustbalance_node::cluster;
 use rustbalance_status::ClusterStatus;
 use rustbalance_types::clock;
 
-use super::config_file::ConfigFile;
 use crate::args::Target;
+use crate::cluster::args::NodeArgs;
+use crate::config_file::ConfigFile;
 use crate::errors::Context as _;
 use crate::limits::{NODE_START_SECONDS_MAX, UPGRADE_POLL_MS};
-use crate::package::{PACKAGE_FILE, template_state_dir, with_unit_state_dir};
+use crate::package::{PACKAGE_FILE, load_text, template_state_dir, with_unit_state_dir};
 use crate::service_user::ServiceUser;
 
 /// A service on this machine, running or not.
@@ -32,7 +33,7 @@ impl Installation {
     /// Reads the file of `--config`, or else that of the package.
     pub(super) fn find(target: &Target) -> anyhow::Result<Installation> {
         let file = ConfigFile::read(target.config.as_deref().unwrap_or(Path::new(PACKAGE_FILE)))?;
-        let config = load(file.original(), file.path())?;
+        let config = load_text(file.original(), file.path())?;
         ensure!(
             target.config.is_some() || config.state_dir == Path::new(SYSTEM_STATE_DIR),
             "the state directory would be {}; run this as root, or name the file with --config",
@@ -44,7 +45,7 @@ impl Installation {
 
     /// Checks the changed text of the file, and returns its configuration.
     pub(super) fn check_changes(&self) -> anyhow::Result<FullConfig> {
-        let config = load(&self.file.text(), self.file.path())
+        let config = load_text(&self.file.text(), self.file.path())
             .context("the new configuration would be wrong, and was not written")?;
         ensure!(
             cluster::problem(&config.cluster).is_none(),
@@ -63,6 +64,20 @@ impl Installation {
         };
         let has_systemd = Path::new("/run/systemd/system").exists();
         (has_systemd && systemctl(&["cat", &unit]).is_ok()).then_some(unit)
+    }
+}
+
+/// Enables `[cluster]` in `file`, with the keys that describe this machine.
+pub(super) fn set_node(file: &mut ConfigFile, node: &NodeArgs) {
+    file.set("cluster.enabled", true);
+    if let Some(name) = &node.name {
+        file.set("cluster.name", name.as_str());
+    }
+    if let Some(listen) = node.listen {
+        file.set("cluster.listen", listen.to_string());
+    }
+    if let Some(advertise) = node.advertise {
+        file.set("cluster.advertise", advertise.to_string());
     }
 }
 
@@ -107,8 +122,4 @@ pub(super) fn wait_for_node(
         );
         std::thread::sleep(Duration::from_millis(UPGRADE_POLL_MS));
     }
-}
-
-fn load(text: &str, file: &Path) -> anyhow::Result<FullConfig> {
-    Ok(with_unit_state_dir(FullConfig::from_text(text, file)?, file)?)
 }

@@ -14,24 +14,20 @@ use rustbalance_cluster::files::{self, StoredMembership};
 use rustbalance_cluster::ticket::{Grant, Ticket, TicketError};
 use rustbalance_config::node_settings::NodeSettings;
 use rustbalance_config::{DASHBOARD_SERVICE, FullConfig};
-use rustbalance_node::preflight::{self, Lasts};
 use rustbalance_proxy::config::PortTarget;
 use rustbalance_status::FullStatus;
 use rustbalance_types::clock;
 
-use super::config_file::format_tables;
-use super::installation::{Installation, check_listen, systemctl, wait_for_node};
+use super::installation::{Installation, check_listen, set_node, systemctl, wait_for_node};
 use crate::args::Target;
 use crate::cluster::args::JoinArgs;
+use crate::config_file::format_tables;
 use crate::errors::Context as _;
 use crate::importers::escape::shell_word;
 use crate::limits::CONFIRMATION_BYTES_MAX;
 use crate::output::print_stdout;
 use crate::target::refuse_other_process;
-use crate::{local_backends, logging};
-
-/// The services of the package's configuration, which a ticket may replace.
-const PACKAGE_SERVICES: &str = "[{ name = 'main', port = [{ virtual = 80, hello = true }] }]";
+use crate::{check, local_backends, logging, package};
 
 /// Runs the command with the ticket's `text`. Returns the node's status.
 pub(crate) fn run(text: &str, args: &JoinArgs, target: &Target) -> anyhow::Result<FullStatus> {
@@ -42,12 +38,12 @@ pub(crate) fn run(text: &str, args: &JoinArgs, target: &Target) -> anyhow::Resul
     let before: toml::Table = installation.file.original().parse()?;
     let has_services = before.get("service") == tables.get("service");
     ensure!(
-        has_services || before.get("service").is_none_or(is_from_package),
+        has_services || before.get("service").is_none_or(package::is_built_in_page),
         "{} has a service of its own, which the ticket would replace; put the package's file \
          back, or configure this node by hand and join without --listen",
         installation.file.path().display()
     );
-    installation.file.set_node(&args.node);
+    set_node(&mut installation.file, &args.node);
     installation.file.merge(&tables);
     let config = installation.check_changes()?;
     let is_changed = installation.file.text().parse::<toml::Table>()? != before;
@@ -63,7 +59,7 @@ pub(crate) fn run(text: &str, args: &JoinArgs, target: &Target) -> anyhow::Resul
             if !is_running || config.cluster.listen != old_config.cluster.listen {
                 check_listen(config)?;
             }
-            check_start(config)
+            check::would_start(config)
         })?;
         let path = file.path().display();
         let settings = format_tables(&tables);
@@ -106,10 +102,6 @@ fn read_settings(ticket: &Ticket) -> anyhow::Result<NodeSettings> {
     // The parser's message would quote the ticket.
     serde_json::from_value(settings)
         .map_err(|_| anyhow!("this version cannot read the ticket's settings; upgrade it"))
-}
-
-fn is_from_package(services: &toml::Value) -> bool {
-    PACKAGE_SERVICES.parse::<toml::Value>().is_ok_and(|package| package == *services)
 }
 
 /// Whether a node runs. Fails if a process runs that is no node.
@@ -179,14 +171,6 @@ fn check_expiry(until: u64, now: SystemTime) -> anyhow::Result<()> {
             clock::rfc3339(now)
         ),
         _ => Ok(()),
-    }
-}
-
-fn check_start(config: &FullConfig) -> anyhow::Result<()> {
-    let mut problems = preflight::problems(config).into_iter();
-    match problems.find(|problem| problem.lasts == Lasts::Always) {
-        Some(problem) => bail!("the node would not start: {}", problem.text),
-        None => Ok(()),
     }
 }
 

@@ -68,11 +68,11 @@ const NAME_CHARS_MAX: usize = 40;
 struct TorrcSettings<'lines>(BTreeMap<&'static str, (u32, &'lines TorrcLine)>);
 
 /// A converted service.
-pub(super) struct TorrcService {
+pub(crate) struct TorrcService {
     /// The service's name, which also names the directory for its key.
     pub(crate) name: String,
     /// The absolute path of the `HiddenServiceDir`.
-    directory: PathBuf,
+    pub(crate) directory: PathBuf,
     /// The shell command that copies the key and the authorized clients.
     pub(crate) key_import_command: String,
     /// The service's TOML tables, with comments.
@@ -81,10 +81,12 @@ pub(super) struct TorrcService {
 
 impl TorrcService {
     /// Converts the `lines` of a service, of which the first is its `HiddenServiceDir`. `earlier`
-    /// are the services that precede it in the torrc. Returns `None` if the directory is refused.
+    /// are the services that precede it in the torrc, and the copy of its key will be below `keys`.
+    /// Returns `None` if the directory is refused.
     pub(super) fn new(
         lines: &[&TorrcLine],
         earlier: &[TorrcService],
+        keys: &Path,
         report: &mut TorrcReport,
     ) -> Option<TorrcService> {
         let (first, lines) = lines.split_first()?;
@@ -98,7 +100,8 @@ impl TorrcService {
             report.refuse(first, "the service has no port; write a HiddenServicePort below it");
         }
 
-        let key = format!("key = \"{name}/master.key\"");
+        let copy = |file| toml::Value::from(&*keys.join(&name).join(file).to_string_lossy());
+        let key = format!("key = {}", copy("master.key"));
         let mut text = first.comment_with_value(format_args!("[[service]], {key}"));
         let mut ports = TorrcPorts::default();
         for line in lines {
@@ -118,8 +121,9 @@ impl TorrcService {
         }
         if client_count > 0 {
             text.push_str(&format!(
-                "\n# Files in tor's {AUTHORIZED_CLIENTS}: {client_count}. `key import` copies \
-                 them.\n[service.clients]\ndirectory = \"{name}/{AUTHORIZED_CLIENTS}\"\n"
+                "\n# Files in tor's {AUTHORIZED_CLIENTS}: {client_count}. They are copied with \
+                 the key.\n[service.clients]\ndirectory = {}\n",
+                copy(AUTHORIZED_CLIENTS)
             ));
         }
         if settings.get(POW) == 1 {

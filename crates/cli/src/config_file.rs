@@ -1,6 +1,10 @@
 //! Changes a configuration file. Its comments, order, owner, mode and ACL stay, and a crash leaves
 //! either the old text or the new one.
 
+#![cfg_attr(not(feature = "cluster"), allow(dead_code, reason = "only `cluster` needs it all"))]
+
+mod attributes;
+
 use std::fs::File;
 use std::io::Write as _;
 use std::os::unix::fs::{MetadataExt as _, fchown};
@@ -10,14 +14,12 @@ use anyhow::{anyhow, ensure};
 use rustbalance_types::{bounded_file, no_follow, whole_file};
 use toml_edit::{ArrayOfTables, DocumentMut, Item, Table, TableLike, Value};
 
-use super::attributes;
-use crate::cluster::args::NodeArgs;
 use crate::errors::Context as _;
 use crate::limits::CONFIG_FILE_BYTES_MAX;
 use crate::service_user::path_owners;
 
 /// A configuration file, with changes that [`ConfigFile::write`] stores.
-pub(super) struct ConfigFile {
+pub(crate) struct ConfigFile {
     path: PathBuf,
     original: String,
     document: DocumentMut,
@@ -26,7 +28,7 @@ pub(super) struct ConfigFile {
 /// A configuration file that has been replaced. The original has a second name until this is
 /// dropped.
 #[derive(Debug)]
-pub(super) struct ReplacedFile {
+pub(crate) struct ReplacedFile {
     path: PathBuf,
     original_path: PathBuf,
     /// The text of the new file.
@@ -35,7 +37,7 @@ pub(super) struct ReplacedFile {
 
 impl ConfigFile {
     /// Reads the file. Root takes no file that another user could replace or redirect.
-    pub(super) fn read(path: &Path) -> anyhow::Result<ConfigFile> {
+    pub(crate) fn read(path: &Path) -> anyhow::Result<ConfigFile> {
         let path = std::path::absolute(path)?;
         let shown = path.display();
         let unreadable = || format!("cannot read the configuration {shown} (see --config)");
@@ -45,68 +47,66 @@ impl ConfigFile {
             "another user controls {shown}; give it to root, or run this as that user"
         );
         let original = read_text(&path).with_context(unreadable)?;
-        // The error's full text quotes the line, which may hold a password.
-        let document = original.parse().map_err(|error: toml_edit::TomlError| {
-            let before = error.span().and_then(|span| original.get(..span.start));
-            let line = before.unwrap_or_default().split('\n').count();
-            anyhow!("{shown}:{line}: this is not TOML ({})", error.message().replace('\n', ", "))
-        })?;
+        let document = parse(&path, &original)?;
         Ok(ConfigFile { path, original, document })
     }
 
-    pub(super) fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 
     /// Returns the text as it was read.
-    pub(super) fn original(&self) -> &str {
+    pub(crate) fn original(&self) -> &str {
         &self.original
     }
 
     /// Returns the text with the changes.
-    pub(super) fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         self.document.to_string()
     }
 
     /// Whether any key has got another value.
-    pub(super) fn has_changes(&self) -> bool {
+    pub(crate) fn has_changes(&self) -> bool {
         self.original.parse::<toml::Table>().ok() != self.text().parse().ok()
     }
 
     /// Whether the file has a dotted key, such as `cluster.hydra.mode`.
-    pub(super) fn has(&self, key: &str) -> bool {
+    pub(crate) fn has(&self, key: &str) -> bool {
         key.split('.').try_fold(self.document.as_item(), |item, name| item.get(name)).is_some()
     }
 
     /// Sets a dotted key.
-    pub(super) fn set(&mut self, key: &str, value: impl Into<toml::Value>) {
+    pub(crate) fn set(&mut self, key: &str, value: impl Into<toml::Value>) {
         let wrap = |value, name: &str| toml::Table::from_iter([(name.to_owned(), value)]).into();
         if let toml::Value::Table(tables) = key.rsplit('.').fold(value.into(), wrap) {
             self.merge(&tables);
         }
     }
 
-    /// Enables `[cluster]`, with the keys that describe this machine.
-    pub(super) fn set_node(&mut self, node: &NodeArgs) {
-        self.set("cluster.enabled", true);
-        if let Some(name) = &node.name {
-            self.set("cluster.name", name.as_str());
-        }
-        if let Some(listen) = node.listen {
-            self.set("cluster.listen", listen.to_string());
-        }
-        if let Some(advertise) = node.advertise {
-            self.set("cluster.advertise", advertise.to_string());
-        }
-    }
-
     /// Sets all keys of `tables`. A list of tables, such as `[[service]]`, is replaced as a whole.
-    pub(super) fn merge(&mut self, tables: &toml::Table) {
+    pub(crate) fn merge(&mut self, tables: &toml::Table) {
         merge(self.document.as_table_mut(), tables);
     }
 
+    /// Removes a list of tables, such as `[[service]]`, and returns the comments above it.
+    pub(crate) fn remove_tables(&mut self, name: &str) -> String {
+        let removed = self.document.remove(name);
+        let first = removed.as_ref().and_then(|list| list.as_array_of_tables()?.get(0));
+        let comments = first.and_then(|table| table.decor().prefix()?.as_str());
+        comments.unwrap_or_default().trim_end().lines().map(|line| format!("{line}\n")).collect()
+    }
+
+    /// Adds `text`, which has whole tables and comments, at the end.
+    pub(crate) fn append(&mut self, text: &str) -> anyhow::Result<()> {
+        let old = self.text();
+        let line_end = if old.is_empty() || old.ends_with('\n') { "" } else { "\n" };
+        self.document = parse(&self.path, &format!("{old}{line_end}{text}"))
+            .context("tables cannot be added; write each service of the file as [[service]]")?;
+        Ok(())
+    }
+
     /// Stores the changes.
-    pub(super) fn write(&self) -> anyhow::Result<ReplacedFile> {
+    pub(crate) fn write(&self) -> anyhow::Result<ReplacedFile> {
         // A link stays a link.
         let path = self.path.canonicalize()?;
         check_unedited(&path, &self.original)?;
@@ -135,7 +135,7 @@ impl ConfigFile {
 
 impl ReplacedFile {
     /// Undoes [`ConfigFile::write`]: puts the original file itself back.
-    pub(super) fn restore(self) -> anyhow::Result<()> {
+    pub(crate) fn restore(self) -> anyhow::Result<()> {
         check_unedited(&self.path, &self.text)?;
         std::fs::rename(&self.original_path, &self.path)
             .and_then(|()| whole_file::sync_name(&self.path))
@@ -151,8 +151,19 @@ impl Drop for ReplacedFile {
 }
 
 /// Formats `tables` as [`ConfigFile::merge`] writes them.
-pub(super) fn format_tables(tables: &toml::Table) -> String {
+pub(crate) fn format_tables(tables: &toml::Table) -> String {
     DocumentMut::from(new_table(tables)).to_string()
+}
+
+/// Parses the `text` of the file at `path`.
+fn parse(path: &Path, text: &str) -> anyhow::Result<DocumentMut> {
+    // The error's full text quotes the line, which may hold a password.
+    text.parse().map_err(|error: toml_edit::TomlError| {
+        let before = error.span().and_then(|span| text.get(..span.start));
+        let line = before.unwrap_or_default().split('\n').count();
+        let reason = error.message().replace('\n', ", ");
+        anyhow!("{}:{line}: this is not TOML ({reason})", path.display())
+    })
 }
 
 fn check_unedited(path: &Path, expected: &str) -> anyhow::Result<()> {
@@ -176,7 +187,8 @@ fn read_text(path: &Path) -> std::io::Result<String> {
     bounded_file::read_regular_text(path, CONFIG_FILE_BYTES_MAX as u64)
 }
 
-fn merge(table: &mut dyn TableLike, changes: &toml::Table) {
+/// Sets all keys of `changes` in `table`.
+pub(crate) fn merge(table: &mut dyn TableLike, changes: &toml::Table) {
     // The key that identifies a table comes first.
     let mut changes = Vec::from_iter(changes);
     changes.sort_by_key(|(name, _)| !["name", "virtual"].contains(&name.as_str()));
