@@ -200,7 +200,7 @@ fn the_recipe_for_endgame_lets_a_script_close_the_circuit_that_nginx_names() {
     start_nginx(lab, root.path());
     let changes = [
         // `Spec` begins the service, which has a new key and another port 80.
-        ("[[service]]\nkey = \"master.key\"\n", ""),
+        ("[[service]]\nkey = \"/var/lib/rustbalance/master.key\"\n", ""),
         ("virtual = 80", "virtual = 81"),
         ("/var/lib/rustbalance", &here),
         ("/etc/tor", &here),

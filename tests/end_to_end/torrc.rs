@@ -1,5 +1,5 @@
-//! A running C tor service with client authorization and proof of work moves to RustBalance by the
-//! steps of `docs/tasks/from-tor.md`, while a client fetches.
+//! A running C tor service with client authorization and proof of work moves to RustBalance with a
+//! printed configuration and no overlap, while a client fetches.
 
 use std::process::Child;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};

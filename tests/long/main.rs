@@ -8,6 +8,7 @@ mod daemons;
 mod dashboard;
 mod embedding;
 mod faults;
+mod from_tor;
 mod guards;
 mod installation;
 mod memory;
