@@ -9,6 +9,7 @@ mod dashboard;
 mod embedding;
 mod faults;
 mod from_tor;
+mod frontend;
 mod guards;
 mod installation;
 mod memory;

@@ -13,6 +13,7 @@ mod csr;
 mod deploys;
 mod directory;
 mod disks;
+mod frontend;
 mod holders;
 mod hostname;
 mod library;

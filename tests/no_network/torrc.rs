@@ -6,6 +6,7 @@ mod control;
 mod generated;
 mod input;
 mod install;
+mod instance;
 mod keys;
 mod names;
 mod protections;
@@ -221,7 +222,7 @@ fn what_would_mean_something_else_here_is_refused() {
         ("HiddenServicePort 81 unix:", "torrc:3: "),
         ("HiddenServicePort 81 unix:@name", "absolute path"),
         ("HiddenServicePort 81 unix:run/a.sock", "absolute path"),
-        ("HiddenServiceOnionBalanceInstance 1", "import onionbalance"),
+        ("HiddenServiceOnionBalanceInstance 1", "ob_config"),
         ("/HiddenServicePort", "remove the line"),
         ("HiddenServiceDir\nHiddenServicePort 81", "the path is empty"),
         ("ContactInfo a\rUseBridges 1", "carriage return"),

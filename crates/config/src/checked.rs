@@ -20,6 +20,7 @@ mod control;
 mod ctor;
 mod defaults;
 mod defence;
+mod frontend;
 mod hydra;
 mod listen;
 mod passwords;

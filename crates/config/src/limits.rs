@@ -18,6 +18,10 @@ pub(crate) use rustbalance_vault::limits::*;
 /// The maximum size of a configuration file.
 pub const CONFIG_FILE_BYTES_MAX: usize = 1 << 20;
 
+/// The most master addresses of a service. Each adds three subcredentials, and every introduction
+/// is tried with all of them.
+pub(crate) const MASTER_ADDRESSES_MAX: usize = 16;
+
 /// The default time for which open streams are served after SIGTERM. It is below the 90 seconds
 /// after which systemd kills the process.
 pub(crate) const DRAIN_SECONDS_DEFAULT: u64 = 30;

@@ -2,6 +2,7 @@
 
 mod control;
 mod documents;
+mod frontend;
 mod input;
 mod ports;
 mod pow;

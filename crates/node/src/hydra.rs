@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 use rustbalance_admin::{AdminError, AdminErrorKind, SwapAnswer, SwapRequest};
 use rustbalance_config::HydraConfig;
 use rustbalance_onion::Instances;
+use rustbalance_onion::frontend::NO_SWAP;
 use rustbalance_onion::instance_table::LocalInstance;
 use rustbalance_onion::status::LiveDescriptor;
 use rustbalance_policy::hydra::detector::{Counts, Detector};
@@ -33,6 +34,7 @@ use crate::change_lock::ChangeLock;
 use crate::cores::Cores;
 use crate::health::sync_instances;
 use crate::limits;
+use crate::services::frontend;
 use crate::services::registry::{ServiceRegistry, ServiceShared};
 
 /// Detects floods and swaps instances, for all services.
@@ -157,6 +159,8 @@ impl Hydra {
         let mut services = registry.served();
         services
             .retain(|service| request.service.as_ref().is_none_or(|name| service.name() == name));
+        frontend::check_command(&services, NO_SWAP)?;
+        services.retain(|service| !service.service.settings.has_frontend());
         // Services have different holders, so those that cannot swap this instance are skipped. If
         // none can, they stay for the reason of the refusal.
         if services.iter().any(|service| can_swap(service, request.instance)) {
@@ -333,7 +337,8 @@ impl ServiceWatch {
 
     /// Returns the rules that apply now. While the proof-of-work defence is replacing all
     /// introduction points, a flood is reported but causes no automatic swap. When that renewal
-    /// ends, this resets the detectors, because the flooded points have closed.
+    /// ends, this resets the detectors, because the flooded points have closed. A service under a
+    /// frontend never swaps.
     fn effective_rules(
         &mut self,
         service: &ServiceShared,
@@ -346,8 +351,9 @@ impl ServiceWatch {
             self.detectors.iter_mut().for_each(|(_, detector)| detector.reset());
         }
         self.is_renewing = is_renewing;
+        let has_frontend = service.service.settings.has_frontend();
         let mode = match rules.mode {
-            HydraMode::Auto if is_renewing => HydraMode::Manual,
+            HydraMode::Auto if is_renewing || has_frontend => HydraMode::Manual,
             mode => mode,
         };
         // The floor is for each instance, and a holder may receive the introductions of several.

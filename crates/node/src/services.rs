@@ -5,6 +5,7 @@
 //! | `registry` | the list of running services, which every core watches |
 //! | `added` | the services that are added and removed at run time |
 //! | `clients` | their authorized clients |
+//! | `frontend` | what is refused for an instance of an OnionBalance |
 //! | `counts`, `visits` | the sums of their counters, which outlast a reload |
 //! | `served`, `hostname_files` | each address's past protections; the files with addresses |
 //! | `handlers`, `onion_clients` | backends in the program; backends that are onion services |
@@ -13,6 +14,7 @@
 pub(crate) mod added;
 pub(crate) mod clients;
 pub(crate) mod counts;
+pub(crate) mod frontend;
 pub(crate) mod handlers;
 pub(crate) mod hostname_files;
 pub(crate) mod onion_clients;

@@ -335,12 +335,19 @@ impl Turbo {
             if stage == Stage::Leaves {
                 locals.iter().for_each(|local| close_idle(local));
             }
+            let holds_points_of = |shared: &Arc<ServiceShared>| {
+                let local = shared.service.table.local_instance_of(entry);
+                local.is_some_and(|local| local.role() != Role::Closed)
+            };
+            let mut with_frontend =
+                served.iter().filter(|shared| shared.service.settings.has_frontend());
             let number = usize::from(entry.number);
             InstanceSnapshot {
                 number: entry.number,
                 core: entry.core,
                 stage,
                 has_points: locals.iter().any(|local| !local.points().is_empty()),
+                holds_frontend_points: with_frontend.any(holds_points_of),
                 drives_a_link: cores_with_links.contains(&entry.core),
                 is_unpublished: served
                     .iter()

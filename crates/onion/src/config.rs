@@ -16,6 +16,8 @@ pub struct ServiceSettings {
     /// The directory with the `*.auth` files of the authorized clients; `None` for a public
     /// service.
     pub clients_directory: Option<PathBuf>,
+    /// The addresses under which a [frontend](crate::frontend) publishes this service's points.
+    pub master_addresses: Vec<OnionAddress>,
     /// The number of introduction points that each instance keeps.
     pub intro_points_per_instance: u8,
     /// The maximum number of introduction points in a published descriptor.
@@ -57,6 +59,7 @@ impl ServiceSettings {
         ServiceSettings {
             name: name.to_owned(),
             clients_directory: None,
+            master_addresses: Vec::new(),
             intro_points_per_instance: limits::INTRO_POINTS_PER_INSTANCE_DEFAULT,
             intro_points_max: limits::INTRO_POINTS_DEFAULT,
             distinct_descriptors: true,
@@ -71,6 +74,11 @@ impl ServiceSettings {
             single_onion: None,
             pow: PowSettings::default(),
         }
+    }
+
+    /// Whether the service is an instance of a [frontend](crate::frontend).
+    pub fn has_frontend(&self) -> bool {
+        !self.master_addresses.is_empty()
     }
 
     /// Returns the settings that suit most tests. A test overrides the fields that matter to it.

@@ -173,8 +173,9 @@ impl InstanceTask {
 
     /// If the instance is being removed, tells the point store never to establish its points again.
     /// If the process ends or a reload replaces the service, they stay stored for the next one.
+    /// Points that a frontend may still list stay too, and linger at the instance's successor.
     fn forget_points_if_removed(&self) {
-        if self.local.entry.stage() >= Stage::Leaves {
+        if self.local.entry.stage() >= Stage::Leaves && !self.service.settings.has_frontend() {
             self.service.table.point_store().follow_role(self.local.entry.number, Role::Closed);
         }
     }

@@ -37,6 +37,7 @@ pub mod defence;
 pub mod descriptor;
 pub mod external;
 mod file_mask;
+pub mod frontend;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
 pub mod instance_table;

@@ -21,6 +21,9 @@ pub struct InstanceSnapshot {
     pub stage: Stage,
     /// Whether the instance has introduction points for any service.
     pub has_points: bool,
+    /// Whether the instance keeps points that an OnionBalance publishes. Its list may be an hour
+    /// old, so these points would have to move to another instance, with a short gap.
+    pub holds_frontend_points: bool,
     /// Whether the instance's core runs a link (TLS connection) to a relay. The core's thread then
     /// has to stay even if the instance is removed.
     pub drives_a_link: bool,
@@ -59,8 +62,10 @@ pub fn steps(wanted_count: u16, cpus: usize, instances: &[InstanceSnapshot]) -> 
     let mut used_cores: Vec<u16> = serving.iter().map(|instance| instance.core).collect();
     // Drain first the instances without points, which no client misses. Next prefer those whose
     // core has no link, so that its thread can end. Among equals, drain the highest number.
+    // An instance with a frontend's points goes last of all.
     serving.sort_by_key(|instance| {
-        (instance.has_points, instance.drives_a_link, Reverse(instance.number))
+        let points = (instance.holds_frontend_points, instance.has_points);
+        (points, instance.drives_a_link, Reverse(instance.number))
     });
     let surplus = serving.len().saturating_sub(usize::from(wanted_count));
     steps.extend(serving.iter().take(surplus).map(|instance| TurboStep::Drain(instance.number)));
@@ -98,6 +103,7 @@ mod tests {
             core: number,
             stage: Stage::Serves,
             has_points: true,
+            holds_frontend_points: false,
             drives_a_link: false,
             is_unpublished: false,
             is_empty: false,
@@ -125,6 +131,8 @@ mod tests {
             |numbers: &[u16]| numbers.iter().map(|one| TurboStep::Drain(*one)).collect::<Vec<_>>();
         assert_eq!(steps(3, 4, &all), drain(&[0]));
         assert_eq!(steps(1, 4, &all), drain(&[0, 2, 1]), "the one with the link goes on");
+        let listed = InstanceSnapshot { holds_frontend_points: true, ..serving(2) };
+        assert_eq!(steps(1, 4, &[serving(1), listed, with_a_link]), drain(&[1, 3]));
     }
 
     #[test]

@@ -24,6 +24,7 @@ pub(crate) fn ignored_keys(config: &FullConfig) -> Vec<String> {
         let keys = [
             ("hostname_file", service.hostname_file.is_some()),
             ("intro_instances", service.intro_instances.is_some()),
+            ("master_onion_addresses", service.settings.has_frontend()),
         ];
         paths.extend(set_paths(&prefix, &keys));
         for (index, port) in service.ports.iter().enumerate() {

@@ -15,6 +15,7 @@ mod control;
 mod include;
 mod links;
 mod names;
+mod ob_config;
 mod ports;
 mod process;
 mod report;

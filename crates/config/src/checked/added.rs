@@ -13,7 +13,8 @@ use crate::settings::DASHBOARD_SERVICE;
 
 /// The configuration keys that an added service must not have. They would put its secret key or its
 /// address on a disk, or on another machine.
-const KEYS_REFUSED: [&str; 4] = ["key", "credentials", "hostname_file", "remote"];
+const KEYS_REFUSED: [&str; 5] =
+    ["key", "credentials", "hostname_file", "remote", "master_onion_addresses"];
 
 /// Check the `[[service]]` table of a service that is to be added to a process with this
 /// configuration. Relative paths start at `base`. By default, only one instance keeps the
@@ -99,6 +100,7 @@ mod tests {
     fn an_added_service_has_no_key_file_and_does_not_lead_to_the_process_itself() {
         for (keys, backend, expected) in [
             ("key = '/srv/a.key'", "127.0.0.1:80", "key: only a configured service"),
+            ("master_onion_addresses = []", "127.0.0.1:80", "only a configured service"),
             ("name = 'a b'", "127.0.0.1:80", "name: \"a b\" is not a valid"),
             ("", "127.0.0.1:9180", "leads to the dashboard"),
             ("", "localhost:9051", "leads to the control port"),

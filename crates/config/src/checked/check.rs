@@ -6,7 +6,7 @@
 
 use std::collections::HashMap;
 use std::net::Ipv4Addr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use rustbalance_vault::config::Unlock;
@@ -45,11 +45,7 @@ pub(super) fn check(
     file: &Path,
     problems: &mut Vec<Problem>,
 ) -> Option<FullConfig> {
-    // Relative paths start at the file's directory. Make it absolute, so that printed paths do not
-    // depend on the working directory.
-    let base = std::path::absolute(file).unwrap_or_else(|_| file.to_owned());
-    let base = base.parent().map(Path::to_owned).unwrap_or_default();
-    let mut checker = Checker::new(base, problems);
+    let mut checker = Checker::new(base_directory(file), problems);
     checker.serves_clients = has_instances(&raw) || !raw.listens.is_empty();
     let state_dir = match &raw.state_dir {
         Some(entry) => checker.path(entry),
@@ -79,6 +75,7 @@ pub(super) fn check(
     check_bandwidth(&raw, turbo.as_mut(), &mut checker);
     merge_thresholds(&mut raw, &mut checker);
     let hydra = check_hydra(&raw.hydra, turbo.as_ref(), &mut checker);
+    super::frontend::check_conflicts(&raw, &hydra, &mut checker);
     let vault = check_vault(&raw.vault, &mut checker);
     let cluster = check_cluster(&raw.cluster, &mut checker);
     check_cluster_services(&raw, &mut checker);
@@ -117,6 +114,13 @@ pub(super) fn check(
         config.services.push(service);
     }
     Some(config)
+}
+
+/// Returns the directory of `file`, at which relative paths start. It is absolute, so that printed
+/// paths do not depend on the working directory.
+fn base_directory(file: &Path) -> PathBuf {
+    let file = std::path::absolute(file).unwrap_or_else(|_| file.to_owned());
+    file.parent().map(Path::to_owned).unwrap_or_default()
 }
 
 /// Checks `trusted_group`. To the kernel, the highest number means "no group".

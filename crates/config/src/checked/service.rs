@@ -80,6 +80,7 @@ pub(super) fn check_service(raw: &RawService, checker: &mut Checker<'_>) -> Opti
         intro_dos,
         streams_per_circuit_max,
         clients_directory: check_clients(raw, checker),
+        master_addresses: super::frontend::check_masters(raw, checker),
         remotes: check_remotes(raw, checker),
         remote_interval: check_interval(raw, checker),
         pow: super::pow::check_pow(raw, checker),

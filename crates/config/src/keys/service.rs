@@ -13,12 +13,12 @@ use rustbalance_proxy::config::{OverLimit, Rate};
 
 use super::{RawPort, RawPow};
 use crate::declaration::table;
-use crate::kinds::{Number, Switch, Text};
+use crate::kinds::{Number, Switch, Text, Texts};
 use crate::limits::{
     INTRO_POINTS_DEFAULT, INTRO_POINTS_PER_INSTANCE_DEFAULT, REMOTE_INTERVAL_SECONDS_MAX_DEFAULT,
     REMOTE_INTERVAL_SECONDS_MIN_DEFAULT, STREAMS_PER_CIRCUIT_DEFAULT, THEFT_CHECK_SECONDS_DEFAULT,
 };
-use crate::schema::{needed, number, subtable, switch, text, unset};
+use crate::schema::{needed, number, subtable, switch, text, toml_literal, unset};
 use crate::service::ServiceConfig;
 use crate::settings::SERVICE_NAME_DEFAULT;
 use crate::shown::{Shown, word};
@@ -61,6 +61,15 @@ table! {
         /// say so.
         hostname_file: Text = unset("no file is written", "\"hostname\""), Reload,
             |service| service.hostname_file.as_deref();
+
+        /// Makes the service one instance of an OnionBalance that publishes these addresses, at
+        /// most 16, as `MasterOnionAddress` does for C tor. `key` is then the instance's own key.
+        ///
+        /// See [a trial beside C tor](docs/tutorials/beside-tor.md).
+        master_onion_addresses: Texts = toml_literal("[]"), Reload, |service| {
+            let masters = service.settings.master_addresses.iter().map(ToString::to_string);
+            Shown::Value(format!("{:?}", masters.collect::<Vec<_>>()))
+        };
 
         /// Introduction points of each instance that keeps any, 1 to 20, at most
         /// `intro_points_max`. 3 is what C tor has: one may fail, and one more, before clients

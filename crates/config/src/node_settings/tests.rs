@@ -100,6 +100,7 @@ fn each_key_is_carried_or_is_known_to_stay() {
     let expected = "state_dir trusted_group drain_s drain_serves_new memory_max \
         added_services_max direct_links \
         turbo ctor listen admin control log arti key credentials hostname_file \
+        master_onion_addresses \
         remote_interval_min_s remote_interval_max_s clients remote unlock stored_periods standby \
         confirmed enabled name listen advertise weight rate_factor rate_floor half_life_s \
         harm_percent rendezvous_floor busy_percent hold_s";

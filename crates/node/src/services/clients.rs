@@ -8,6 +8,7 @@ use rustbalance_admin::{
     AdminError, AdminErrorKind, AuthorizedClient, ClientsAnswer, ClientsCommand,
 };
 use rustbalance_config::{FullConfig, ServiceConfig};
+use rustbalance_onion::frontend::NO_CLIENTS;
 use rustbalance_onion::service::clients::{ClientList, ClientsError};
 use rustbalance_status::Engine;
 use rustbalance_vault::client_keys::{read_directory, read_private};
@@ -87,11 +88,10 @@ pub(crate) fn command(
     | ClientsCommand::Add { service, .. }
     | ClientsCommand::Remove { service, .. }) = command;
     let mut matching = registry.served();
+    matching.retain(|shared| service.as_ref().is_none_or(|name| shared.name() == name));
+    super::frontend::check_command(&matching, NO_CLIENTS)?;
     // Without a name, take the services with client authorization, except those added at run time.
-    matching.retain(|shared| match service {
-        Some(name) => shared.name() == name,
-        None => shared.service.is_private() && !shared.is_added,
-    });
+    matching.retain(|shared| service.is_some() || shared.service.is_private() && !shared.is_added);
     let shared = match (&matching[..], service) {
         ([shared], _) => shared,
         ([], Some(_)) => return Err(refused(&"there is no service of this name")),

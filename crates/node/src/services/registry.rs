@@ -176,6 +176,7 @@ impl ServiceShared {
         let overload = Arc::clone(&common.overload);
         let intro_instances = config.intro_instances;
         let holders = match intro_instances {
+            _ if settings.has_frontend() => Some(IntroInstances::UnderFrontend),
             // A process may have hundreds of added services, so they get no further standbys.
             Some(count) if is_added => Some(IntroInstances::Exactly(count)),
             Some(count) => Some(IntroInstances::WithStandbys(count)),

@@ -25,6 +25,11 @@ use serde::{Deserialize, Serialize};
 const REVEALED: &str = "not anonymous: this address was served in single onion mode, so its \
                         location may be known for good; only a new key hides it";
 
+/// Why an instance of an OnionBalance is refused the key of a master address.
+const IS_MASTER: &str = "its key is that of a master address, so it would overwrite OnionBalance's \
+    descriptors; give the instance a key of its own, or remove master_onion_addresses to publish \
+    in OnionBalance's place";
+
 /// Why a service that was private is refused.
 pub(crate) const WAS_PRIVATE: &str = "it had authorized clients, and RustBalance would serve \
     everybody who knows the address: in [service.clients], write `directory` again, or \
@@ -126,7 +131,8 @@ pub(crate) fn problem(state_dir: &Path) -> Option<String> {
     ServedAddresses::load(state_dir).err()
 }
 
-/// Returns an error message if the address `onion` would lose a protection that it has had.
+/// Returns an error message if the address `onion` would lose a protection that it has had, or is
+/// one that the service leaves to an OnionBalance.
 pub(crate) fn refusal(state_dir: &Path, service: &ServiceConfig, onion: &str) -> Option<String> {
     let settings = &service.settings;
     let served = match ServedAddresses::load(state_dir) {
@@ -134,7 +140,9 @@ pub(crate) fn refusal(state_dir: &Path, service: &ServiceConfig, onion: &str) ->
         Err(text) => return Some(text),
     };
     let may_be_public = settings.clients_directory.is_none() && !service.is_declared_public;
-    let reason = if may_be_public && served.private.contains_key(onion) {
+    let reason = if settings.master_addresses.iter().any(|master| master.to_string() == onion) {
+        IS_MASTER
+    } else if may_be_public && served.private.contains_key(onion) {
         WAS_PRIVATE
     } else if service.link_route == LinkRoute::Direct && served.proxied.contains(onion) {
         WAS_PROXIED

@@ -10,11 +10,13 @@ use rustbalance_admin::limits::{
 use rustbalance_admin::traffic::{AdmissionRequest, ServiceAdmission};
 use rustbalance_admin::{AdminError, AdminErrorKind};
 use rustbalance_onion::Tightening;
+use rustbalance_onion::frontend::NO_PUZZLE;
 use rustbalance_status::AdmissionLimits;
 use rustbalance_status::view::tightening_text;
 use rustbalance_types::clock;
 
 use crate::change_lock::ChangeLock;
+use crate::services::frontend;
 use crate::services::registry::{ServiceRegistry, ServiceShared};
 
 /// Applies `request`, and returns the limits of the services that it has applied to.
@@ -34,7 +36,9 @@ pub(crate) fn command(
     let services =
         registry.one_per_proxy(|shared| is_named(shared) && shared.service.pow.is_some());
     if services.is_empty() {
-        if registry.all().iter().any(|shared| is_named(shared)) {
+        let named = registry.one_per_proxy(is_named);
+        frontend::check_command(&named, NO_PUZZLE)?;
+        if !named.is_empty() {
             let text =
                 "this needs proof of work: write enabled = true in [service.pow], and reload";
             return Err(AdminError::new(AdminErrorKind::Config, text));

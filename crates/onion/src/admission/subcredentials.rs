@@ -1,4 +1,5 @@
-//! The subcredentials under which an INTRODUCE2 may be encrypted: one for each live time period.
+//! The subcredentials under which an INTRODUCE2 may be encrypted: one for each live time period,
+//! and three for each master address.
 //!
 //! The publisher writes them before a period's first upload; every core reads them.
 

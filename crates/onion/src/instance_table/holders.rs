@@ -31,6 +31,9 @@ pub enum IntroInstances {
     WithStandbys(u16),
     /// So many, even if that leaves too few standbys.
     Exactly(u16),
+    /// One, without standbys, which receives the introductions of all. A frontend such as
+    /// GoBalance would give an instance with more points an outsized share.
+    UnderFrontend,
 }
 
 /// What decides the holders of one service.
@@ -41,7 +44,8 @@ pub(super) struct Holders {
     /// The number of holders whose points fit into one descriptor; at least 1.
     fitting: usize,
     /// The index of the first instance to choose, modulo the number of instances. It is a hash of
-    /// the service's name, which spreads the services over the cores.
+    /// the service's name, which spreads the services over the cores. Services under a frontend all
+    /// begin at 0, so that Turbo can leave their points where they are.
     first: usize,
     /// The number of standbys that Hydra wants. Written by [`crate::Instances`].
     standbys: Arc<AtomicU16>,
@@ -64,10 +68,11 @@ impl Holders {
         let room = usize::from(settings.intro_points_max)
             .saturating_sub(daemons * usize::from(per_daemon));
         let digest = Sha3_256::digest(&settings.name);
+        let spread = u16::from_be_bytes([digest[0], digest[1]]).into();
         Holders {
             limit,
             fitting: (room / usize::from(per_instance.max(1))).max(1),
-            first: u16::from_be_bytes([digest[0], digest[1]]).into(),
+            first: if limit == Some(IntroInstances::UnderFrontend) { 0 } else { spread },
             standbys,
             load_factor: LoadFactor::default(),
             choosing: Mutex::default(),
@@ -81,6 +86,7 @@ impl Holders {
             Some(IntroInstances::OneDescriptor) => self.fitting + standbys,
             Some(IntroInstances::WithStandbys(count)) => usize::from(count).max(standbys + 1),
             Some(IntroInstances::Exactly(count)) => count.into(),
+            Some(IntroInstances::UnderFrontend) => 1,
         };
         (holders, holders.saturating_sub(standbys).max(1))
     }
@@ -151,7 +157,9 @@ impl InstanceTable {
     fn choose_among(&self, candidates: Vec<Arc<LocalInstance>>) {
         let standbys = self.standbys();
         let (wanted, published) = self.holders.wanted(standbys);
-        if self.holders.limit == Some(IntroInstances::OneDescriptor) {
+        if let Some(IntroInstances::OneDescriptor | IntroInstances::UnderFrontend) =
+            self.holders.limit
+        {
             self.holders.load_factor.set(candidates.len().saturating_sub(standbys), published);
         }
         let (holders, others): (Vec<_>, Vec<_>) =

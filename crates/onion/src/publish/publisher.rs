@@ -191,6 +191,7 @@ impl Publisher {
         verifier.has_unknown_history = has_unknown_history;
         let pow_directory = revisions.sibling_path("pow").with_extension("");
         let publisher = Publisher {
+            periods: Periods::new(settings.master_addresses.clone()),
             pow: PowControl::new(&settings.name, pow_directory, revisions.mask),
             seed_ends_at: None,
             protections: None,
@@ -203,7 +204,6 @@ impl Publisher {
             published: DescriptorHistory::load(&revisions.sibling_path("published"))
                 .masked(revisions.mask),
             revisions,
-            periods: Periods::default(),
             first_point_at: None,
             was_ready: false,
             obstacle: None,

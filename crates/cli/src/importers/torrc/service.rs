@@ -2,7 +2,7 @@
 //!
 //! A service is a `HiddenServiceDir` line and the `HiddenService*` lines after it. For each line,
 //! the output has a comment that says what the line was converted to. This module reads the
-//! service's directory `authorized_clients`, but not its key.
+//! service's `authorized_clients` and `ob_config`, but not its key.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -10,10 +10,11 @@ use std::path::{Path, PathBuf};
 
 use rustbalance_config::DASHBOARD_SERVICE;
 use rustbalance_config::tor_pow::queue_rate_and_burst;
+use rustbalance_onion::frontend::NO_PUZZLE;
 
 use super::ports::TorrcPorts;
 use super::report::{TorrcLine, TorrcReport};
-use super::values;
+use super::{ob_config, values};
 use crate::importers::escape::{is_printable_text, printable, shell_word};
 use crate::importers::service_name::may_reveal_address;
 use crate::importers::{AUTHORIZED_CLIENTS, client_files};
@@ -114,6 +115,7 @@ impl TorrcService {
         for assignment in SETTINGS.iter().filter_map(|(option, ..)| settings.assignment(option)) {
             text.push_str(&format!("{assignment}\n"));
         }
+        text.extend(settings.master_addresses(&directory, report));
         // `INTRO_POINTS_DEFAULT` is the default of `intro_points_max`, the limit on the points in a
         // descriptor. Raise that limit if the torrc asks for more points.
         if settings.get(INTRO_POINTS) > u32::from(INTRO_POINTS_DEFAULT) {
@@ -191,13 +193,20 @@ impl<'lines> TorrcSettings<'lines> {
                 report.refuse(line, format_args!("{burst} is below {rate}; raise the burst"));
             }
         }
-        if let Some((1, line)) = settings.0.get(ONIONBALANCE_INSTANCE) {
-            let problem = "RustBalance cannot be an instance of another publisher; leave this tor \
-                           running, and convert the frontend by \
-                           `rustbalance import onionbalance`";
-            report.refuse(line, problem);
+        if let Some((1, line)) = settings.0.get(POW)
+            && settings.get(ONIONBALANCE_INSTANCE) == 1
+        {
+            report.refuse_protection(line, NO_PUZZLE);
         }
         settings
+    }
+
+    /// Returns the line with the master addresses of an OnionBalance instance in `directory`.
+    fn master_addresses(&self, directory: &Path, report: &mut TorrcReport) -> Option<String> {
+        let Some((1, line)) = self.0.get(ONIONBALANCE_INSTANCE) else { return None };
+        let masters = ob_config::master_addresses(directory);
+        let masters = masters.map_err(|problem| report.refuse(line, problem)).ok()?;
+        Some(format!("master_onion_addresses = {masters:?}\n"))
     }
 
     /// Returns the option's value, or tor's default.
@@ -253,6 +262,7 @@ impl<'lines> TorrcSettings<'lines> {
             (DOS, 1) if self.get(DOS_RATE) > 0 => "dos_rate_per_second and dos_burst".to_owned(),
             (DOS, 1) => "nothing: with a rate of 0 tor sets no limit".to_owned(),
             (DOS_RATE | DOS_BURST, _) => "nothing: the defence is off".to_owned(),
+            (ONIONBALANCE_INSTANCE, 1) => "master_onion_addresses, from ob_config".to_owned(),
             (POW, 1) => "[service.pow] enabled = true".to_owned(),
             (POW_RATE | POW_BURST, _) if self.get(POW) == 0 => {
                 "nothing: proof of work is off".to_owned()

@@ -6,6 +6,7 @@ use std::path::absolute;
 use crate::keys::vault::address_of;
 use crate::services::registry::ServiceShared;
 use rustbalance_config::{DASHBOARD_SERVICE, FullConfig, ServiceConfig, restart};
+use rustbalance_onion::frontend::{NO_CLUSTER, NO_EXTERNALS};
 use rustbalance_vault::ServiceKeys;
 use rustbalance_vault::unlock::Found;
 
@@ -44,10 +45,17 @@ impl Components {
         check_handlers(config, &common.handlers).map_err(Error::config)?;
         check_standby(config).map_err(Error::config)?;
         let has_pow = config.services.iter().any(|service| service.settings.pow.enabled);
-        if has_pow && !common.daemons.borrow().is_empty() {
+        let has_daemons = !common.daemons.borrow().is_empty();
+        if has_pow && has_daemons {
             let error = "[service.pow]: C tor daemons still run, and would refuse the clients that \
                          solve a puzzle; restart to apply this change";
             return Err(Error::config(vec![error.to_owned()]));
+        }
+        let has_frontend = config.services.iter().any(|service| service.settings.has_frontend());
+        if has_frontend && (has_daemons || started_with.cluster.enabled) {
+            let reason = if has_daemons { NO_EXTERNALS } else { NO_CLUSTER };
+            let error = format!("master_onion_addresses: {reason}; restart to apply this change");
+            return Err(Error::config(vec![error]));
         }
         Ok(())
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use rustbalance_types::role::Role;
 
-use super::IntroInstances::{self, Exactly, OneDescriptor, WithStandbys};
+use super::IntroInstances::{self, Exactly, OneDescriptor, UnderFrontend, WithStandbys};
 use crate::descriptor::tests::point;
 use crate::status::Engine;
 use crate::{ExternalConfig, Instances, Service, ServiceSettings};
@@ -62,6 +62,17 @@ fn the_default_fills_one_descriptor_and_each_holder_bears_the_load_of_the_others
     let service = add(&instances, "main", OneDescriptor);
     (5..31).for_each(|number| instances.remove(number).expect("the instance exists"));
     assert_eq!((published(&service).len(), service.table.load_factor()), (5, 1));
+}
+
+#[test]
+fn services_under_a_frontend_share_one_holder_that_bears_the_load_of_all_instances() {
+    let instances = Instances::new(8, 8);
+    for name in ["main", "shop", "blog"] {
+        let service = add(&instances, name, UnderFrontend);
+        assert_eq!((published(&service), service.table.load_factor()), (vec![0], 8));
+    }
+    instances.set_standbys(2);
+    assert_eq!(add(&instances, "main", UnderFrontend).table.point_holders().len(), 1);
 }
 
 #[test]

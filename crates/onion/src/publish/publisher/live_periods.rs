@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rand::CryptoRng;
-use rustbalance_vault::{NoCredentials, ServiceKeys, Window};
+use rustbalance_vault::{NoCredentials, OnionAddress, ServiceKeys, Window};
 use tor_hscrypto::Subcredential;
 use tor_hscrypto::pk::HsBlindId;
 use tor_hscrypto::time::TimePeriod;
@@ -21,8 +21,8 @@ use super::round::{DueUpload, FollowUp, Round, RoundError, UploadDone};
 use super::timetable::{Timetable, Urgency};
 use crate::descriptor::hash_ring::live_rings;
 use crate::descriptor::period::{Period, PeriodError};
-use crate::limits;
 use crate::status::LiveDescriptor;
+use crate::{frontend, limits};
 
 pub(super) struct LivePeriod {
     pub(super) period: Period,
@@ -59,6 +59,8 @@ pub(super) struct Periods {
     current: Option<TimePeriod>,
     /// Subcredentials of ended periods, and when each can be dropped.
     old_subcredentials: Vec<(Subcredential, Instant)>,
+    /// The addresses under which a frontend publishes the service's points.
+    pub(super) masters: Vec<OnionAddress>,
 }
 
 /// An HSDir that refused a descriptor, perhaps because it holds a higher revision counter.
@@ -69,6 +71,10 @@ pub(super) struct SuspectHsDir {
 }
 
 impl Periods {
+    pub(super) fn new(masters: Vec<OnionAddress>) -> Periods {
+        Periods { masters, ..Periods::default() }
+    }
+
     /// Applies a new Tor directory: derives the keys of new periods, and requests rounds for new
     /// periods and for periods whose HSDirs have changed. Returns whether the subcredentials have
     /// changed. If so, the caller must pass them to all data cores before a round begins.
@@ -78,8 +84,9 @@ impl Periods {
         keys: &ServiceKeys,
         now: Instant,
     ) -> Result<bool, PeriodError> {
-        let changed = self.update_periods(netdir, keys, now)?;
-        self.current = Some(netdir.hs_time_period());
+        let mut changed = self.update_periods(netdir, keys, now)?;
+        let current = netdir.hs_time_period();
+        changed |= self.current.replace(current) != Some(current);
         // Only a period with a new HSDir needs a round.
         for live in &mut self.live {
             live.has_new_hsdirs =
@@ -196,7 +203,8 @@ impl Periods {
     pub(super) fn subcredentials(&self) -> Vec<Subcredential> {
         let live = self.live.iter().map(|live| live.period.keys.public.subcredential);
         let old = self.old_subcredentials.iter().map(|(subcredential, _)| *subcredential);
-        live.chain(old).collect()
+        let of_masters = self.current.map(|now| frontend::subcredentials(&self.masters, now));
+        live.chain(old).chain(of_masters.into_iter().flatten()).collect()
     }
 
     pub(super) fn rounds(&self) -> impl Iterator<Item = &Round> {

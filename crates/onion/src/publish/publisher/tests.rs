@@ -7,6 +7,7 @@
 //! printed; with the same seed in `RUSTBALANCE_TEST_SEED` a run is repeated.
 
 mod cluster;
+mod frontend;
 mod hsdirs;
 mod protections;
 mod world;
