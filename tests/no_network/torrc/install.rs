@@ -66,6 +66,18 @@ fn a_private_service_replaces_the_packages_page_and_has_its_key_in_the_state_dir
 }
 
 #[test]
+fn production_gives_an_instance_of_onionbalance_no_puzzle() {
+    let place = configured(PACKAGE);
+    let master = "25njqamcweflpvkl73j4szahhihoc4xt3ktcgjnpaingr5yhkenl5sid.onion";
+    write(&place, "site/ob_config", format!("MasterOnionAddress {master}\n"));
+    let torrc = format!("{SERVICE}HiddenServiceOnionBalanceInstance 1\n");
+    let (_, tables) = installed(&place, &torrc, &["--production"]);
+    let service = &tables["service"][0];
+    assert_eq!(service["master_onion_addresses"], vec![master].into());
+    assert!(service.get("pow").is_none() && service.get("streams_per_circuit_max").is_some());
+}
+
+#[test]
 fn production_has_the_tutorials_settings_unless_the_torrc_or_the_file_has_others() {
     let tutorial = recipe("docs/tutorials/production.md", "A complete configuration", &[]);
     let mut tutorial: toml::Table = tutorial.parse().expect("it is TOML");

@@ -201,7 +201,12 @@ fn with_defaults(text: &str, production: bool) -> anyhow::Result<String> {
         let service = tables.get("service").and_then(|list| list.get(0)?.as_table());
         let editable = document["service"][0].as_table_like_mut();
         let (service, editable) = service.zip(editable).context("a service is missing")?;
-        config_file::merge(editable, &compare(service, &PRODUCTION_SERVICE.parse()?).0);
+        let (mut missing, _) = compare(service, &PRODUCTION_SERVICE.parse()?);
+        // OnionBalance does not publish the puzzle of an instance.
+        if service.contains_key("master_onion_addresses") {
+            missing.remove("pow");
+        }
+        config_file::merge(editable, &missing);
     }
     Ok(document.to_string())
 }
