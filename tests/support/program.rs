@@ -104,10 +104,15 @@ impl Place {
 /// `check` connects to each local backend. A test needs this where its configuration names a port
 /// or a socket that the test has not set up, and at which another program may listen.
 pub fn without_connections<T: Send>(work: impl FnOnce() -> T + Send) -> T {
+    with_failing_call("connect", nix::libc::ECONNREFUSED, work)
+}
+
+/// Runs `work` on a thread on which a system call fails, also in the programs that it starts.
+pub fn with_failing_call<T: Send>(call: &str, errno: i32, work: impl FnOnce() -> T + Send) -> T {
     let filters = serde_json::json!({ "refuse": {
-        "match_action": { "errno": nix::libc::ECONNREFUSED },
+        "match_action": { "errno": errno },
         "mismatch_action": "allow",
-        "filter": [{ "syscall": "connect" }],
+        "filter": [{ "syscall": call }],
     }});
     let arch = TargetArch::try_from(std::env::consts::ARCH).expect("it has a table of calls");
     let filters = seccompiler::compile_from_json(filters.to_string().as_bytes(), arch);

@@ -80,7 +80,7 @@ pub(crate) fn read_with_credentials_dir(
 }
 
 /// Write `contents` to a new file of mode 0600. A temporary file in the same directory is written
-/// and synced first. It is then hard-linked to `path`, and the directory is synced.
+/// and synced first. It then gets the name `path`, and the directory is synced.
 ///
 /// # Errors
 /// [`KeyError::Exists`], a directory that others can write to, or a failed system call.
@@ -113,13 +113,27 @@ pub fn create_new(path: &Path, contents: &[u8]) -> Result<(), KeyError> {
         .map_err(|source| failed("create a file beside it", source))?;
     file.write_all(contents).map_err(|source| failed("write it", source))?;
     file.sync_all().map_err(|source| failed("sync it to the disk", source))?;
-    // link(2), unlike rename(2), does not replace a file that was created in between.
-    std::fs::hard_link(&temporary.0, path).map_err(|source| match source.kind() {
+    name_without_replacing(&temporary.0, path).map_err(|source| match source.kind() {
         io::ErrorKind::AlreadyExists => KeyError::Exists { path: path.to_owned() },
-        _ => failed("link the new file to this name", source),
+        _ => failed("give the new file this name", source),
     })?;
     drop(temporary);
     whole_file::sync_name(path).map_err(|source| failed("sync its directory to the disk", source))
+}
+
+/// Gives the file `temporary` the name `path`, unless another file has that name.
+///
+/// link(2) does that in one step, but not every file system has hard links. Many of those that do
+/// not, such as shared folders and FUSE, lack `RENAME_NOREPLACE` too. There an empty file reserves
+/// the name until the rename.
+fn name_without_replacing(temporary: &Path, path: &Path) -> io::Result<()> {
+    std::fs::hard_link(temporary, path).or_else(|_| {
+        no_follow::options().write(true).create_new(true).open(path)?;
+        std::fs::rename(temporary, path).inspect_err(|_| {
+            // The first error is the one to report.
+            let _ = std::fs::remove_file(path);
+        })
+    })
 }
 
 /// Returns the path of the file that holds the onion address of the keys in the file `sealed`. A

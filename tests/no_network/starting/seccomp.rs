@@ -2,6 +2,8 @@
 
 use std::process::Command;
 
+use support::program::with_failing_call;
+
 use super::{Place, Process, RUN, answer};
 
 /// `run`, with a system call that fails with `errno`.
@@ -46,4 +48,24 @@ fn a_filter_that_answers_enosys_is_not_taken_for_an_old_kernel() {
     let mut command = refusing(&place, libc::SYS_io_uring_setup, libc::ENOSYS);
     let refused = answer(command.args(["--io", "uring"]));
     assert!(refused.code == 78 && refused.err.contains("seccomp"), "{refused:?}");
+}
+
+/// FAT and shared folders answer `link(2)` with EPERM, and the latter have no `renameat2(2)`
+/// either.
+#[test]
+fn keys_are_made_on_a_file_system_without_hard_links() {
+    let place = super::place("hello = true", "[turbo]\ninstances = 1");
+    let work = || {
+        let made = place.rustbalance(&["key", "new", "new.key"]);
+        let copied = place.rustbalance(&["key", "import", "new.key", "copy.key"]);
+        assert!(made.code == 0 && copied.code == 0, "{made:?} {copied:?}");
+        assert_eq!(place.rustbalance(&["key", "new", "new.key"]).code, 1);
+        assert!(place.rustbalance(&["key", "show", "new.key"]).out.starts_with(&copied.out));
+        let status = Process::start(&place).status().expect("it answers");
+        let shown = place.rustbalance(&["key", "show", "state/main.key"]);
+        let address = shown.out.lines().next().expect("the first start has made a key");
+        assert!(status.to_string().contains(address), "{status:#}");
+    };
+    let without_either = || with_failing_call("renameat2", libc::EINVAL, work);
+    with_failing_call("linkat", libc::EPERM, without_either);
 }
