@@ -16,6 +16,7 @@ mod disks;
 mod frontend;
 mod holders;
 mod hostname;
+mod key_forms;
 mod library;
 mod maintenance;
 mod outbound_proxy;

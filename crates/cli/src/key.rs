@@ -6,6 +6,7 @@
 
 mod csr;
 mod files;
+mod search;
 pub(crate) mod service_directory;
 
 use std::io::{IsTerminal as _, Write};
@@ -21,16 +22,18 @@ use rustbalance_types::{secret, trusted_group};
 use rustbalance_vault::authorized_clients::AuthorizedClients;
 use rustbalance_vault::certificate_request::CaNonce;
 use rustbalance_vault::config::Unlock;
+use rustbalance_vault::import::{self, ARTI_KEY_FILE};
 use rustbalance_vault::sealed::{self, Opener, Passphrase, SealTo};
 use rustbalance_vault::service::days_left;
 use rustbalance_vault::unlock::Unlocker;
 use rustbalance_vault::{
-    Credentials, FileProtection, KeyError, KeyFormat, KeyFormatError, MasterKey, OnionAddress,
-    Window, control_port, file,
+    Credentials, FileProtection, KeyError, KeyFormat, MasterKey, OnionAddress, Window,
+    control_port, file,
 };
 use zeroize::Zeroizing;
 
-use self::service_directory::{KEY_FILE, ServiceDirectory};
+use self::search::TOR_KEY_FILE;
+use self::service_directory::ServiceDirectory;
 use crate::args::EXIT_FAILED;
 use crate::errors::Context as _;
 use crate::importers::AUTHORIZED_CLIENTS;
@@ -46,6 +49,7 @@ use crate::service_user::ServiceUser;
 #[command(after_help = "Examples:\n  \
     rustbalance key new master.key\n  \
     rustbalance key import /var/lib/tor/site site/master.key\n  \
+    rustbalance key import /var/lib/arti/keystore/hss/site master.key\n  \
     rustbalance key import - master.key < reply-of-add-onion\n  \
     rustbalance key import onionbalance.pem master.key\n  \
     rustbalance key show master.key\n  \
@@ -91,13 +95,14 @@ pub(crate) enum KeySubcommand {
         /// The file to make
         file: PathBuf,
     },
-    /// Copy a key of tor (a HiddenServiceDir, hs_ed25519_secret_key, or ED25519-V3:... of its
-    /// control port), OnionBalance (PEM) or the first RustBalance (a bare seed) into a new file
+    /// Copy a key of tor, arti, OnionBalance or the control port into a new file; also a seed, and
+    /// hex or base64 of any of these
     ///
-    /// Root may copy a HiddenServiceDir of tor's user. The directory of the new file is then made
-    /// if necessary, and the service's authorized_clients are copied into it.
+    /// Root may copy from a directory of another user, such as a HiddenServiceDir. The directory of
+    /// the new file is then made if necessary, and the service's authorized_clients are copied into
+    /// it.
     Import {
-        /// The file or the HiddenServiceDir to read; - for standard input
+        /// The key's file, or a directory that holds one key; - for standard input
         source: PathBuf,
         /// The file to make, in tor's form
         file: PathBuf,
@@ -311,8 +316,7 @@ fn create_key(file: &Path, out: &mut impl Write) -> anyhow::Result<()> {
     print_address(out, &key)
 }
 
-/// Runs `key import`. Returns the source's format, or `None` for a bare seed or a key in the
-/// control port's format.
+/// Runs `key import`. Returns the source's format, or `None` for a form that only an import reads.
 fn import(
     source: &Path,
     file: &Path,
@@ -334,7 +338,7 @@ fn import(
         print_address(out, &key)?;
         return Ok(format);
     }
-    let directory = ServiceDirectory::read(source)?;
+    let directory = ServiceDirectory::find(source)?;
     directory.write(file)?;
     print_address(out, &directory.key)?;
     if !directory.clients.is_empty() {
@@ -347,15 +351,20 @@ fn import(
         )
         .context("cannot print a note")?;
     }
-    Ok(Some(KeyFormat::Tor))
+    Ok(directory.format)
 }
 
 /// Reads a key in any format from a file, or from standard input if `source` is `-`. The returned
-/// format is `None` for a bare seed or a key in the control port's format.
+/// format is `None` for a form that only an import reads.
 pub(crate) fn read_key(source: &Path) -> anyhow::Result<(MasterKey, Option<KeyFormat>)> {
+    anyhow::ensure!(
+        !import::is_blinded_arti_key(source),
+        "key {}: this is the blinded key of one time period; give {ARTI_KEY_FILE} beside it",
+        source.display()
+    );
     // If a file with the name `-` exists, that file is read.
     let is_stdin = source == Path::new("-") && source.symlink_metadata().is_err();
-    let (bytes, protection) = if is_stdin {
+    let (bytes, _) = if is_stdin {
         if std::io::stdin().is_terminal() {
             eprintln!("Paste the key, and press Enter and then Ctrl-D.");
         }
@@ -365,8 +374,10 @@ pub(crate) fn read_key(source: &Path) -> anyhow::Result<(MasterKey, Option<KeyFo
         (bytes.context("cannot read standard input")?, FileProtection::Permissions)
     } else {
         files::read(source, KEY_FILE_BYTES_MAX, |error| match &error {
-            KeyError::Exposed { path, .. } if path.ends_with(KEY_FILE) => {
-                anyhow::anyhow!("{error}; for a key of tor's user, give its directory as root")
+            KeyError::Exposed { path, .. }
+                if path.ends_with(TOR_KEY_FILE) || path.ends_with(ARTI_KEY_FILE) =>
+            {
+                anyhow::anyhow!("{error}; for a key of another user, give its directory as root")
             }
             _ => error.into(),
         })?
@@ -375,20 +386,7 @@ pub(crate) fn read_key(source: &Path) -> anyhow::Result<(MasterKey, Option<KeyFo
         bytes.len() <= KEY_FILE_BYTES_MAX,
         "standard input has more than {KEY_FILE_BYTES_MAX} bytes; give one key"
     );
-    match MasterKey::parse(source, &bytes, protection) {
-        Ok((key, format)) => Ok((key, Some(format))),
-        Err(_) if control_port::has_key(&bytes) => {
-            let key = control_port::parse(&bytes);
-            Ok((key.with_context(|| format!("key {}", source.display()))?, None))
-        }
-        Err(KeyError::Format { source: KeyFormatError::BareSeed, .. }) if is_stdin => {
-            anyhow::bail!("standard input has the 32 bytes of a bare seed; give a seed as a file")
-        }
-        Err(KeyError::Format { source: KeyFormatError::BareSeed, .. }) => {
-            Ok((MasterKey::load_seed(source)?, None))
-        }
-        Err(error) => Err(error.into()),
-    }
+    import::parse(&bytes).with_context(|| format!("key {}", source.display()))
 }
 
 /// Runs `key derive`: writes the credentials for `window` to `file`. Seals them if `recipients`

@@ -165,5 +165,12 @@ pub(crate) const TORRC_SHOWN_CHARS_MAX: usize = 200;
 /// The maximum number of a torrc's problems that are printed; the rest are counted.
 pub(crate) const TORRC_PROBLEMS_MAX: usize = 100;
 
+/// How far below a directory `key import` looks for a key. From arti's home, the way to the key is
+/// `.local/share/arti/keystore/hss/NICKNAME`.
+pub(crate) const KEY_SEARCH_DEPTH_MAX: usize = 6;
+
+/// The maximum number of directory entries that `key import` examines.
+pub(crate) const KEY_SEARCH_ENTRIES_MAX: usize = 10_000;
+
 const _: () = assert!(SERVICES_MAX * PORTS_PER_SERVICE_MAX < TORRC_OPTIONS_MAX);
 const _: () = assert!(TORRC_DEPTH_MAX <= TORRC_FILES_MAX && TORRC_FILES_MAX <= TORRC_ENTRIES_MAX);

@@ -20,7 +20,8 @@ pub enum KeyFormatError {
     /// The file is neither in tor's format nor in PEM.
     #[error(
         "this is neither a tor key file (hs_ed25519_secret_key, 96 bytes) nor a PEM private key \
-         (PKCS#8, Ed25519); it has {bytes} bytes; give another file"
+         (PKCS#8, Ed25519); it has {bytes} bytes; give another file, or convert a key of another \
+         form with `rustbalance key import SOURCE FILE`"
     )]
     Unknown {
         /// The file's length.
@@ -42,6 +43,12 @@ pub enum KeyFormatError {
          FILE` alone; import it and give the new file"
     )]
     BareSeed,
+    /// The file is in OpenSSH's format, which only `rustbalance key import` reads.
+    #[error(
+        "this is in OpenSSH's format, as the keys of arti are; convert it with `rustbalance key \
+         import SOURCE FILE` and give the new file"
+    )]
+    OpenSsh,
     /// The file was to be read as a seed, but does not consist of 32 random bytes.
     #[error("this is no bare seed: a seed is 32 random bytes; give another file")]
     NoSeed,

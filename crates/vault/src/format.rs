@@ -149,6 +149,12 @@ pub(crate) fn parse_pem(bytes: &[u8]) -> Result<Secret, KeyFormatError> {
         pkcs8::SecretDocument::from_pem(&text).map_err(|_| refused("the PEM lines are damaged"))?;
     let info: PrivateKeyInfo<'_> =
         document.decode_msg().map_err(|_| refused("its contents are damaged"))?;
+    parse_pkcs8(&info)
+}
+
+/// Read the Ed25519 key of a PKCS#8 document.
+pub(crate) fn parse_pkcs8(info: &PrivateKeyInfo<'_>) -> Result<Secret, KeyFormatError> {
+    let refused = |reason: &str| KeyFormatError::Pem { reason: reason.to_owned() };
     if info.algorithm.oid != ED25519 {
         return Err(refused("it is a key for another algorithm"));
     }
@@ -184,7 +190,7 @@ const GROUP_ORDER: [u8; 32] = [
     0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0x10,
 ];
 
-fn is_clamped(scalar: &[u8]) -> bool {
+pub(crate) fn is_clamped(scalar: &[u8]) -> bool {
     scalar[0] & 0b111 == 0 && scalar[31] & 0b1100_0000 == 0b0100_0000
 }
 
@@ -202,7 +208,7 @@ pub(crate) fn reduce_scalar(expanded: &mut [u8; 64]) {
 /// A scalar is either clamped (as tor and vanity generators write it) or reduced by the group's
 /// order (as other tools write it); any other scalar is damaged. With a constant prefix, anyone can
 /// compute the nonce of a signature, and from that nonce the secret key.
-fn check_expanded_key(expanded: &[u8; 64]) -> Result<(), KeyFormatError> {
+pub(crate) fn check_expanded_key(expanded: &[u8; 64]) -> Result<(), KeyFormatError> {
     let (scalar, prefix) = expanded.split_at(32);
     let reduced = scalar.iter().rev().lt(GROUP_ORDER.iter().rev());
     let zero = scalar.iter().all(|byte| *byte == 0);

@@ -7,12 +7,11 @@ use std::path::Path;
 use rand::TryRng;
 use rustbalance_types::redact::REDACTED;
 use rustbalance_types::secret::SecretBytes;
-use tor_hscrypto::pk::HsIdKey;
 use zeroize::Zeroizing;
 
 use crate::address::OnionAddress;
 use crate::error::{KeyError, KeyFormatError};
-use crate::expanded_key::{Secret, keypair};
+use crate::expanded_key::{Secret, keypair, public_key};
 use crate::file_protection::FileProtection;
 use crate::limits::KEY_FILE_BYTES_MAX;
 use crate::memory::Protection;
@@ -179,9 +178,8 @@ impl MasterKey {
     }
 
     /// Wrap an expanded key that is known to be valid.
-    fn new(secret: Secret, file_protection: Option<FileProtection>) -> MasterKey {
-        let public = stack::wiped(|| HsIdKey::from(&keypair(&secret)));
-        let address = OnionAddress::from_public_key(*public.id().as_ref());
+    pub(crate) fn new(secret: Secret, file_protection: Option<FileProtection>) -> MasterKey {
+        let address = OnionAddress::from_public_key(stack::wiped(|| public_key(&secret)));
         MasterKey { secret: Shielded::new(secret), address, file_protection }
     }
 }

@@ -36,6 +36,7 @@ mod format;
 pub mod fuzzing;
 #[cfg(feature = "cluster")]
 pub mod grant;
+pub mod import;
 pub mod key;
 pub mod limits;
 pub mod memory;

@@ -30,30 +30,33 @@ pub(crate) fn is_pem(bytes: &[u8]) -> bool {
     lines(bytes).any(|line| line.starts_with(b"-----BEGIN"))
 }
 
-/// Returns the file's private key in the strict form of RFC 7468. Fails unless there is exactly
-/// one.
-pub(crate) fn private_key(bytes: &[u8]) -> Result<Zeroizing<String>, KeyFormatError> {
-    let refused = |reason: String| KeyFormatError::Pem { reason };
-    let sections = sections(bytes)?;
-    let is_key = |label: &str| label.ends_with(LABEL);
-    let mut keys = sections.iter().filter(|(label, _)| is_key(label));
-    let (label, body) = match (keys.next(), keys.next()) {
-        (Some(key), None) => key,
-        (Some(_), Some(_)) => {
-            let reason = "there are several private keys in it; leave one".to_owned();
-            return Err(refused(reason));
-        }
-        (None, _) => {
-            let labels: Vec<_> = sections.iter().map(|(label, _)| quoted(label)).collect();
-            return Err(refused(format!("its label is {}", labels.join(" and "))));
+/// Returns the section with the file's private key. Fails unless there is exactly one.
+pub(crate) fn only_private_key(bytes: &[u8]) -> Result<Section<'_>, KeyFormatError> {
+    let (mut keys, others): (Vec<_>, Vec<_>) =
+        sections(bytes)?.into_iter().partition(|(label, _)| label.ends_with(LABEL));
+    let reason = match keys.pop() {
+        Some(key) if keys.is_empty() => return Ok(key),
+        Some(_) => "there are several private keys in it; leave one".to_owned(),
+        None => {
+            let labels: Vec<_> = others.iter().map(|(label, _)| quoted(label)).collect();
+            format!("its label is {}", labels.join(" and "))
         }
     };
+    Err(KeyFormatError::Pem { reason })
+}
+
+/// Returns the file's only private key in the strict form of RFC 7468.
+pub(crate) fn private_key(bytes: &[u8]) -> Result<Zeroizing<String>, KeyFormatError> {
+    let (label, body) = only_private_key(bytes)?;
     // PKCS#8's encryption has its own label; the older encryption has header lines, with a colon.
     if label.starts_with("ENCRYPTED") || body.iter().any(|line| line.starts_with(b"Proc-Type:")) {
         return Err(KeyFormatError::Encrypted);
     }
-    if *label != LABEL {
-        return Err(refused(format!("its label is {}", quoted(label))));
+    if label == "OPENSSH PRIVATE KEY" {
+        return Err(KeyFormatError::OpenSsh);
+    }
+    if label != LABEL {
+        return Err(KeyFormatError::Pem { reason: format!("its label is {}", quoted(label)) });
     }
     // The text is at most about as long as the file. With this capacity the buffer is not
     // reallocated, which would leave a copy of the key in memory.
@@ -77,7 +80,7 @@ fn quoted(label: &str) -> String {
 }
 
 /// Returns the file's lines without the spaces around them, and without a leading byte order mark.
-fn lines(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+pub(crate) fn lines(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
     bytes.split(|byte| [b'\n', b'\r'].contains(byte)).map(<[u8]>::trim_ascii)
 }

@@ -1,5 +1,5 @@
-//! Imports a `HiddenServiceDir` of C tor for `key import` and `import torrc --install`. Copies the
-//! key and also the authorized clients, so that a private service is not mistaken for a public one.
+//! Imports a service's directory for `key import` and `import torrc --install`. Copies the key and
+//! also the authorized clients, so that a private service is not mistaken for a public one.
 //!
 //! The directory may belong to tor's user. The key file must have the same owner as the directory,
 //! so that root never copies a key that tor could not read. Nothing in the directory is changed.
@@ -9,37 +9,52 @@ use std::fs::{DirBuilder, Metadata};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::Path;
 
-use anyhow::{anyhow, bail, ensure};
+use anyhow::{anyhow, ensure};
 use rustbalance_types::bounded_file;
 use rustbalance_types::secret;
 use rustbalance_vault::client_keys::ClientFile;
-use rustbalance_vault::{KeyError, MasterKey, file};
+use rustbalance_vault::{KeyError, KeyFormat, MasterKey, file, import};
 use zeroize::Zeroizing;
 
 use super::files::has_contents;
+use super::search::{
+    PERMISSION_ADVICE, TOR_KEY_FILE, address_in_name, check_unwritable, find_key, tors_key,
+};
 use crate::errors::Context as _;
 use crate::importers::escape::printable_path;
 use crate::importers::{AUTHORIZED_CLIENTS, client_files};
 use crate::limits::KEY_FILE_BYTES_MAX;
 use crate::service_user::ServiceUser;
 
-pub(super) const KEY_FILE: &str = "hs_ed25519_secret_key";
-
-/// The advice for a "permission denied" error.
-const PERMISSION_ADVICE: &str = "import as root, or as tor's user";
-
 /// The contents of a `HiddenServiceDir` that are copied.
 pub(crate) struct ServiceDirectory {
     /// The service's master key.
     pub key: MasterKey,
+    /// The format of the key's file, if a service reads that.
+    pub format: Option<KeyFormat>,
     /// The authorized clients.
     pub clients: Vec<ClientFile>,
 }
 
 impl ServiceDirectory {
-    /// Reads and validates the key and the authorized clients in `directory`.
+    /// Reads and validates the key and the authorized clients in a `HiddenServiceDir`.
     pub(crate) fn read(directory: &Path) -> anyhow::Result<ServiceDirectory> {
-        let key = read_master_key(directory)?;
+        let key_file = tors_key(directory)?.with_context(|| {
+            let shown = printable_path(directory);
+            format!("{shown} has no {TOR_KEY_FILE}; give a HiddenServiceDir of tor")
+        })?;
+        check_unwritable(directory)?;
+        ServiceDirectory::read_with_key(directory, &key_file)
+    }
+
+    /// Like [`Self::read`], for the only key of any program in or below `source`.
+    pub(super) fn find(source: &Path) -> anyhow::Result<ServiceDirectory> {
+        let key_file = find_key(source)?;
+        ServiceDirectory::read_with_key(key_file.parent().unwrap_or(source), &key_file)
+    }
+
+    fn read_with_key(directory: &Path, key_file: &Path) -> anyhow::Result<ServiceDirectory> {
+        let (key, format) = read_master_key(directory, key_file)?;
         let clients_dir = directory.join(AUTHORIZED_CLIENTS);
         let clients = client_files(directory).map_err(|error| match error.listing_error() {
             Some(cause) => {
@@ -50,7 +65,7 @@ impl ServiceDirectory {
             }
             None => anyhow!("{error}"),
         })?;
-        Ok(ServiceDirectory { key, clients })
+        Ok(ServiceDirectory { key, format, clients })
     }
 
     /// Writes the key to `key_file` and the authorized clients next to it, creating the directory
@@ -124,33 +139,35 @@ fn check_copied_clients(key_file: &Path, clients: &[ClientFile]) -> anyhow::Resu
 }
 
 /// Reads the master key. Fails if a user other than the directory's owner has access to the key.
-/// Also fails if there is a `hostname` file with an address that is not the key's.
-fn read_master_key(directory: &Path) -> anyhow::Result<MasterKey> {
-    let path = directory.join(KEY_FILE);
-    let shown_directory = printable_path(directory);
-    let shown_key = printable_path(&path);
-    if !path.try_exists().unwrap_or(true) {
-        ensure!(
-            !directory.join("private_key").exists(),
-            "{shown_directory} has a version 2 key, which Tor serves no more"
-        );
-        bail!("{shown_directory} has no {KEY_FILE}; give a HiddenServiceDir of tor");
-    }
-    let directory_metadata = directory.metadata().with_context(|| shown_directory.clone())?;
-    let (bytes, key_metadata) = read_small_file(&path)?;
-    ensure!(
-        directory_metadata.mode() & 0o022 == 0,
-        "{shown_directory}: other users can write to it; see what they changed, and chmod 700 it"
-    );
+/// Also fails if a `hostname` file, or the key file's name, has an address that is not the key's.
+fn read_master_key(
+    directory: &Path,
+    path: &Path,
+) -> anyhow::Result<(MasterKey, Option<KeyFormat>)> {
+    let shown_key = printable_path(path);
+    let directory_metadata = directory.metadata().with_context(|| printable_path(directory))?;
+    let (bytes, key_metadata) = read_small_file(path)?;
     ensure!(
         key_metadata.uid() == directory_metadata.uid(),
-        "key {shown_key}: it has another owner than its directory; give both to tor's user"
+        "key {shown_key}: it has another owner than its directory; give both to the same user"
     );
     ensure!(
         key_metadata.mode() & 0o077 == 0,
         "key {shown_key}: other users have access to it; chmod 600 it"
     );
-    let key = MasterKey::from_tor_file_bytes(&bytes).with_context(|| format!("key {shown_key}"))?;
+    let parsed = if path.ends_with(TOR_KEY_FILE) {
+        // A file of this name that is cut off must not pass for a seed.
+        let key = MasterKey::from_tor_file_bytes(&bytes);
+        key.map(|key| (key, Some(KeyFormat::Tor))).map_err(Into::into)
+    } else {
+        import::parse(&bytes)
+    };
+    let (key, format) = parsed.with_context(|| format!("key {shown_key}"))?;
+    ensure!(
+        address_in_name(path).is_none_or(|named| named == key.onion_address()),
+        "key {shown_key}: it is the key of {}, and not of the address in its name",
+        key.onion_address()
+    );
     let hostname = directory.join("hostname");
     if hostname.exists() {
         let address = key.onion_address().to_string();
@@ -161,7 +178,7 @@ fn read_master_key(directory: &Path) -> anyhow::Result<MasterKey> {
             printable_path(&hostname)
         );
     }
-    Ok(key)
+    Ok((key, format))
 }
 
 /// Returns the contents and the metadata of a small regular file.

@@ -1,0 +1,161 @@
+//! Reads a master key in any form in which people keep one, for `rustbalance key import`. A running
+//! service reads only the two formats of the module `format`.
+//!
+//! | form | recognized by |
+//! |---|---|
+//! | tor's file, PKCS#8 in PEM or DER, arti's file, the control port's text | its header or label |
+//! | 64 bytes: a seed and its public key, as in Go and libsodium | the two halves match |
+//! | 64 bytes: an expanded key | its scalar is valid |
+//! | 32 bytes: a seed | its length |
+//! | hex or base64 of any of these | its alphabet |
+//!
+//! Any 32 bytes are a seed, so a public key that is mistaken for one would give a wrong address.
+//! Text of 32 bytes is therefore refused if the bytes could be a public key or a clamped scalar.
+//! That also hits one seed in eleven, which has to be given as raw bytes.
+
+mod arti;
+mod encoding;
+
+use curve25519_dalek::edwards::CompressedEdwardsY;
+
+use crate::control_port::{self, ControlKeyError};
+use crate::error::KeyFormatError;
+use crate::expanded_key::{Secret, public_key};
+use crate::{KeyFormat, MasterKey, OnionAddress, format, pem, stack};
+
+pub use self::arti::{ARTI_KEY_FILE, is_blinded_arti_key};
+
+/// Why no master key can be imported from some bytes. No message contains a byte of a key.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ImportError {
+    /// A file in one of the formats that a service reads, and no valid key.
+    #[error(transparent)]
+    Format(#[from] KeyFormatError),
+    /// A text with the control port's label, and no valid key.
+    #[error(transparent)]
+    ControlPort(#[from] ControlKeyError),
+    /// So many bytes, in no known form.
+    #[error(
+        "it has {0} bytes in no known form of a key (tor's, arti's, PEM, ED25519-V3:..., hex or \
+         base64); give another file"
+    )]
+    Unknown(usize),
+    /// Hex or base64 of so many bytes, which are in no known form.
+    #[error("it is hex or base64 of {0} bytes, and a key has 32, 64 or 96; copy the whole key")]
+    DecodedLength(usize),
+    /// The bytes could be a seed, or something else.
+    #[error(
+        "these 32 bytes may be a seed, but also {0}, and would then give a wrong address; if you \
+         know that they are a seed, decode them with `xxd -r -p` or `base64 -d`, and import that"
+    )]
+    Ambiguous(&'static str),
+    /// Something that is easily mistaken for the service's key.
+    #[error("this is {0}, and not the secret identity key of an onion service; give another file")]
+    NoIdentity(&'static str),
+    /// The key of a version 2 service.
+    #[error("this is an RSA key, as of a version 2 service, which Tor serves no more")]
+    Version2,
+    /// Text in UTF-16, as PowerShell writes it.
+    #[error("the text is in UTF-16; convert it with `iconv -f UTF-16 -t UTF-8`")]
+    Utf16,
+    /// A file in OpenSSH's format that does not parse, or whose two keys differ.
+    #[error("the key in OpenSSH's format is damaged; copy the file again from its backup")]
+    DamagedOpenSsh,
+}
+
+/// Parses a master key in any form. Also returns the format, if a service could read that itself.
+///
+/// # Errors
+/// [`ImportError`].
+pub fn parse(bytes: &[u8]) -> Result<(MasterKey, Option<KeyFormat>), ImportError> {
+    stack::wiped(|| {
+        let Some(decoded) = encoding::decode(bytes) else { return parse_decoded(bytes) };
+        if let Ok(seed) = <&[u8; 32]>::try_from(&decoded[..]) {
+            check_unambiguous(seed)?;
+        }
+        parse_decoded(&decoded).map_err(|error| match error {
+            ImportError::Unknown(length) => ImportError::DecodedLength(length),
+            other => other,
+        })
+    })
+}
+
+/// Parses a key that is not wrapped in hex or base64.
+fn parse_decoded(bytes: &[u8]) -> Result<(MasterKey, Option<KeyFormat>), ImportError> {
+    let (secret, format) = match format::parse(bytes) {
+        Ok((secret, format)) => (secret, Some(format)),
+        Err(_) if control_port::has_key(bytes) => return Ok((control_port::parse(bytes)?, None)),
+        Err(KeyFormatError::OpenSsh) => (arti::parse(bytes)?, None),
+        Err(KeyFormatError::BareSeed) => (format::parse_seed(bytes)?, None),
+        Err(KeyFormatError::Unknown { .. }) => (parse_unlabelled(bytes)?, None),
+        Err(error) => return Err(mistaken_for_a_key(bytes).unwrap_or(error.into())),
+    };
+    Ok((MasterKey::new(secret, None), format))
+}
+
+/// Parses bytes without a label in text: 64 bytes of a key, or PKCS#8 in DER.
+fn parse_unlabelled(bytes: &[u8]) -> Result<Secret, ImportError> {
+    if let Some(error) = mistaken_for_a_key(bytes) {
+        return Err(error);
+    }
+    match <&[u8; 64]>::try_from(bytes) {
+        Ok(halves) if !bytes.is_ascii() => parse_halves(halves),
+        _ => match pkcs8::PrivateKeyInfo::try_from(bytes) {
+            Ok(info) => Ok(format::parse_pkcs8(&info)?),
+            Err(_) => Err(ImportError::Unknown(bytes.len())),
+        },
+    }
+}
+
+/// Parses a seed with its public key, or else an expanded key.
+fn parse_halves(bytes: &[u8; 64]) -> Result<Secret, ImportError> {
+    let (first, second) = bytes.split_first_chunk::<32>().expect("there are 64 bytes");
+    let of_seed = format::expand(first);
+    if public_key(&of_seed) == second {
+        return Ok(of_seed);
+    }
+    let expanded = Secret::copied_from(bytes);
+    // As a nonce prefix, the public key would let everyone compute the scalar from a signature.
+    if public_key(&expanded) == second {
+        return Err(ImportError::NoIdentity(
+            "a scalar with its public key, without a nonce prefix",
+        ));
+    }
+    format::check_expanded_key(bytes)?;
+    Ok(expanded)
+}
+
+/// Refuses 32 bytes that may be another kind of key than a seed.
+fn check_unambiguous(bytes: &[u8; 32]) -> Result<(), ImportError> {
+    if CompressedEdwardsY(*bytes).decompress().is_some_and(|point| point.is_torsion_free()) {
+        Err(ImportError::Ambiguous("a public key"))
+    } else if format::is_clamped(bytes) {
+        Err(ImportError::Ambiguous("half of an expanded key, or a client's key"))
+    } else {
+        Ok(())
+    }
+}
+
+/// Names what `bytes` are, if they are one of the things that lie beside a service's key.
+fn mistaken_for_a_key(bytes: &[u8]) -> Option<ImportError> {
+    let has = |part: &[u8]| bytes.windows(part.len()).any(|window| window == part);
+    let first_line = pem::lines(bytes).find(|line| !line.is_empty())?;
+    let is_address = |line: &str| line.parse::<OnionAddress>().is_ok();
+    let has_zero_bytes = || bytes.iter().filter(|byte| **byte == 0).count() > bytes.len() / 3;
+    Some(if has(b"RSA1024:") || has(b"BEGIN RSA PRIVATE KEY") {
+        ImportError::Version2
+    } else if has(b"x25519:") {
+        ImportError::NoIdentity("the key of an authorized client")
+    } else if first_line.starts_with(b"ssh-") {
+        ImportError::NoIdentity("a public key")
+    } else if bytes.starts_with(b"== ed25519v1-secret: type4") {
+        ImportError::NoIdentity("a relay's signing key")
+    } else if str::from_utf8(first_line).is_ok_and(is_address) {
+        ImportError::NoIdentity("an onion address")
+    } else if matches!(bytes, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) && has_zero_bytes() {
+        ImportError::Utf16
+    } else {
+        return None;
+    })
+}

@@ -1,0 +1,191 @@
+//! `key import` takes a key in each usual form, and names what is no identity key. arti's own
+//! library writes the files of its key store.
+
+use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use support::program::{Answer, Place};
+use tor_key_forge::{EncodableItem, KeystoreItem};
+use tor_llcrypto::pk::ed25519::{ExpandedKeypair, Keypair};
+
+/// The seed of RFC 8032, section 7.1, test 1.
+const SEED: [u8; 32] = [
+    0x9d, 0x61, 0xb1, 0x9d, 0xef, 0xfd, 0x5a, 0x60, 0xba, 0x84, 0x4a, 0xf4, 0x92, 0xec, 0x2c, 0xc4,
+    0x44, 0x49, 0xc5, 0x69, 0x7b, 0x32, 0x69, 0x19, 0x70, 0x3b, 0xac, 0x03, 0x1c, 0xae, 0x7f, 0x60,
+];
+
+/// Its address, without `.onion`.
+const ADDRESS: &str = "25njqamcweflpvkl73j4szahhihoc4xt3ktcgjnpaingr5yhkenl5sid";
+
+/// What precedes the seed in PKCS#8 (RFC 8410).
+const PKCS8_HEADER: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
+
+const ARTI_KEY: &str = "ks_hs_id.ed25519_expanded_private";
+
+fn expanded(seed: &[u8; 32]) -> ExpandedKeypair {
+    ExpandedKeypair::from(&Keypair::from_bytes(seed))
+}
+
+fn tor_file(seed: &[u8; 32]) -> Vec<u8> {
+    [b"== ed25519v1-secret: type0 ==\0\0\0".as_slice(), &expanded(seed).to_secret_key_bytes()]
+        .concat()
+}
+
+fn arti_file(key: &impl EncodableItem) -> String {
+    let Ok(KeystoreItem::Key(key)) = key.as_keystore_item() else { panic!("it is a key") };
+    key.to_openssh_string("").expect("arti writes it")
+}
+
+fn pem(label: &str, bytes: &[u8]) -> String {
+    format!("-----BEGIN {label}-----\n{}\n-----END {label}-----\n", STANDARD.encode(bytes))
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// Breaks `text` into lines, as `base64` and `xxd -p` do.
+fn wrapped(text: &str, width: usize) -> String {
+    let lines = text.as_bytes().chunks(width);
+    lines.map(|line| format!("{}\n", String::from_utf8_lossy(line))).collect()
+}
+
+/// Writes a file for us alone, with its directories.
+fn write(place: &Place, name: &str, contents: impl AsRef<[u8]>) {
+    let path = place.path(name);
+    let directory = path.parent().expect("it is in the place");
+    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(directory).expect("it is ours");
+    std::fs::write(&path, contents).expect("it is ours");
+    std::fs::set_permissions(&path, PermissionsExt::from_mode(0o600)).expect("it is ours");
+}
+
+/// Imports `source`, and checks that a new key exists exactly if the command succeeds.
+fn import(place: &Place, source: &str) -> Answer {
+    let said = place.rustbalance(&["key", "import", source, "imported.key"]);
+    let shown = place.rustbalance(&["key", "show", "imported.key"]);
+    assert!(shown.out.starts_with(&said.out), "{said:?} {shown:?}");
+    assert_eq!(std::fs::remove_file(place.path("imported.key")).is_ok(), said.code == 0);
+    said
+}
+
+fn assert_imported(place: &Place, source: &str, what: &str) {
+    let said = import(place, source);
+    assert_eq!((said.out, said.err), (format!("{ADDRESS}.onion\n"), String::new()), "{what}");
+}
+
+fn assert_refused(place: &Place, source: &str, words: &str) {
+    let said = import(place, source);
+    assert!(said.code == 1 && said.err.contains(words), "{words}: {said:?}");
+}
+
+#[test]
+fn a_key_has_the_same_address_in_every_form_and_encoding() {
+    let place = Place::new();
+    let key = expanded(&SEED);
+    let der = [PKCS8_HEADER, &SEED].concat();
+    let blob = format!("ED25519-V3:{}", STANDARD.encode(key.to_secret_key_bytes()));
+    for (form, bytes) in [
+        ("tor", tor_file(&SEED)),
+        ("arti", arti_file(&key).into()),
+        (
+            "arti, from Windows",
+            format!("\u{feff}{}", arti_file(&key).replace('\n', " \r\n")).into(),
+        ),
+        ("PEM", pem("PRIVATE KEY", &der).into()),
+        ("DER", der),
+        ("control port", blob.into()),
+        ("expanded key", key.to_secret_key_bytes().into()),
+        ("seed and public key", [SEED, key.public().to_bytes()].concat()),
+        ("seed", SEED.into()),
+    ] {
+        let with_colons = wrapped(&hex(&bytes), 2).replace('\n', ":");
+        for (encoding, contents) in [
+            ("base64", wrapped(&STANDARD.encode(&bytes), 76).into()),
+            ("base64url", format!("\u{feff}\"{}\" \r\n", URL_SAFE_NO_PAD.encode(&bytes)).into()),
+            ("hex", wrapped(&hex(&bytes), 60).into()),
+            ("0xHEX", format!("0x{}", hex(&bytes).to_uppercase()).into()),
+            ("hex with colons", with_colons.into()),
+            ("plain", bytes.clone()),
+        ] {
+            write(&place, "source", contents);
+            assert_imported(&place, "source", &format!("{form}, {encoding}"));
+        }
+    }
+    let seed = std::fs::File::open(place.path("source")).expect("it was written");
+    let piped = place.command(&["key", "import", "-", "piped.key"]).stdin(seed).output();
+    assert_eq!(piped.expect("it was built").stdout, format!("{ADDRESS}.onion\n").as_bytes());
+}
+
+#[test]
+fn what_is_ambiguous_or_no_identity_key_is_named_and_gives_no_address() {
+    let place = Place::new();
+    let key = expanded(&SEED);
+    let (secret, public) = (key.to_secret_key_bytes(), key.public().to_bytes());
+    let public_file = [b"== ed25519v1-public: type0 ==\0\0\0".as_slice(), &public].concat();
+    let body: String = arti_file(&key).lines().filter(|line| !line.starts_with('-')).collect();
+    let mut flipped = STANDARD.decode(body).expect("arti writes base64");
+    let scalar_at = flipped.windows(64).position(|window| window == secret).expect("it is plain");
+    flipped[scalar_at + 5] ^= 1;
+    let mut clamped = SEED;
+    (clamped[0], clamped[31]) = (0x98, 0x41);
+    let utf16 = format!("\u{feff}{}", hex(&SEED));
+    let refusals: [(Vec<u8>, &str); 17] = [
+        (hex(&public).into(), "but also a public key"),
+        (STANDARD.encode(public).into(), "but also a public key"),
+        (hex(&clamped).into(), "may be a seed, but also"),
+        (STANDARD.encode(public_file).into(), "this is a public key"),
+        (hex(&[&secret[..32], &public].concat()).into(), "without a nonce prefix"),
+        (hex(&secret[..43]).into(), "of 43 bytes"),
+        (hex(&tor_file(&SEED)[..64]).into(), "this one has 64"),
+        (format!("{ADDRESS}.onion\n").into(), "an onion address"),
+        (format!("{ADDRESS}:descriptor:x25519:{}", "A".repeat(52)).into(), "authorized client"),
+        (arti_file(&Keypair::from_bytes(&SEED)).into(), "an SSH key"),
+        (arti_file(key.public()).into(), "a public key"),
+        (pem("OPENSSH PRIVATE KEY", &flipped).into(), "damaged"),
+        (arti_file(&key).repeat(2).into(), "several private keys"),
+        (pem("RSA PRIVATE KEY", &SEED).into(), "version 2"),
+        (utf16.encode_utf16().flat_map(u16::to_le_bytes).collect(), "UTF-16"),
+        ("a sentence of sixty-four bytes, which no one would take for keys".into(), "64 bytes in"),
+        (Vec::new(), "0 bytes"),
+    ];
+    for (contents, words) in refusals {
+        write(&place, "source", contents);
+        assert_refused(&place, "source", words);
+    }
+    let blinded = "ks_hs_blind_id+20000_1440_43200.ed25519_expanded_private";
+    write(&place, blinded, arti_file(&key));
+    assert_refused(&place, blinded, "blinded key");
+    write(&place, ARTI_KEY, arti_file(&key));
+    let said = place.rustbalance(&["key", "show", ARTI_KEY]);
+    assert!(said.code == 1 && said.err.contains("rustbalance key import"), "{said:?}");
+}
+
+#[test]
+fn a_directory_is_imported_if_it_holds_one_key() {
+    let place = Place::new();
+    let other = [7; 32];
+    let site = "arti/keystore/hss/site";
+    write(&place, &format!("{site}/{ARTI_KEY}"), arti_file(&expanded(&SEED)));
+    let blinded = format!("{site}/ks_hs_blind_id+20000_1440_43200.ed25519_expanded_private");
+    write(&place, &blinded, arti_file(&expanded(&other)));
+    write(&place, "tor/site/hs_ed25519_secret_key", tor_file(&SEED));
+    let of_onionbalance = format!("onionbalance/{ADDRESS}.key");
+    write(&place, &of_onionbalance, pem("PRIVATE KEY", &[PKCS8_HEADER, &SEED].concat()));
+    for directory in [site, "arti/keystore/", "./arti", "tor", "onionbalance"] {
+        assert_imported(&place, directory, directory);
+    }
+
+    let client = "descriptor:x25519:QUQPACMJGCTVI5ELPXOLIPXXLIG36OQNEY4BV5HLUSUY5KU3JZVA\n";
+    write(&place, "tor/site/authorized_clients/one.auth", client);
+    assert_eq!(place.rustbalance(&["key", "import", "tor", "copy/master.key"]).code, 0);
+    assert!(place.path("copy/authorized_clients/one.auth").exists());
+
+    assert_refused(&place, ".", "has 3 keys");
+    assert_refused(&place, "copy", "give the key's file");
+    write(&place, &of_onionbalance, tor_file(&other));
+    assert_refused(&place, "onionbalance", "not of the address in its name");
+    let open = PermissionsExt::from_mode(0o777);
+    std::fs::set_permissions(place.path("arti/keystore"), open).expect("it is ours");
+    assert_refused(&place, "arti", "other users can write");
+}
