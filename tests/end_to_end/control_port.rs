@@ -7,7 +7,7 @@ use std::process::{Child, Stdio};
 use std::time::Duration;
 
 use rustbalance_lab::client::{Stream, fresh_user};
-use rustbalance_lab::{Client, Lab, free_port, wait_until};
+use rustbalance_lab::{Client, Lab, OnionServiceSpec, free_port, wait_until};
 use rustbalance_types::clock;
 use support::controller::{Controller, LOGIN, cookie_login, hashed_password};
 
@@ -203,4 +203,49 @@ fn a_stream_outlives_its_service_whose_files_do_not_show_the_address() {
     let has_success = rest.lines().any(|line| line.starts_with("250"));
     assert!(!has_success, "the old process closes the connection without a reply: {rest}");
     nix::sys::signal::kill(process(new), nix::sys::signal::Signal::SIGKILL).expect("it runs");
+}
+
+/// Counts the events `HS_DESC` with this action.
+fn count_action(lines: &BTreeSet<String>, action: &str) -> usize {
+    lines.iter().filter(|line| line.split(' ').nth(2) == Some(action)).count()
+}
+
+/// tor and RustBalance publish the same key in turn. So their events have to be the same, byte for
+/// byte: the same HSDirs with the same nicknames and indices, and the same descriptor IDs.
+#[test]
+fn the_events_of_a_descriptor_are_those_of_tor() {
+    let (lab, _) = crate::lab();
+    let port = free_port().expect("loopback has room");
+    let _service = start(lab, port);
+    let spec =
+        OnionServiceSpec { ports: vec![(80, echo())], vanguards_lite: true, extra: String::new() };
+    let tor = lab.onion_service(&spec).expect("tor starts");
+    let key = rustbalance_vault::control_port::print(&rustbalance_vault::MasterKey::generate());
+    let publish = |port: u16, login: &str| {
+        let address = format!("127.0.0.1:{port}");
+        let [mut listener, mut owner] = [(); 2].map(|()| Controller::logged_in(&address, login));
+        assert_eq!(listener.ask("SETEVENTS HS_DESC"), "250 OK\r\n");
+        let id = owner.add(&format!("{} Port=80,{}", key.expose(), echo()));
+        let events = std::iter::repeat_with(move || listener.reply());
+        (owner, events.filter(move |event| event.contains(&id)))
+    };
+
+    let login = cookie_login(&tor.hs_dir.with_file_name("control_auth_cookie"));
+    let (mut owner, mut events) = publish(tor.control_port, &login);
+    let phase = owner.ask("GETINFO status/bootstrap-phase");
+    let mut of_tor = BTreeSet::new();
+    while count_action(&of_tor, "UPLOADED") < 3 {
+        of_tor.extend(events.next().filter(|event| !event.contains(" FAILED ")));
+    }
+    nix::sys::signal::kill(process(tor.pid.into()), nix::sys::signal::Signal::SIGKILL)
+        .expect("it runs");
+    assert!(count_action(&of_tor, "CREATED") == 2 && count_action(&of_tor, "UPLOAD") >= 3);
+
+    let (mut owner, mut events) = publish(port, LOGIN);
+    let mut ours = BTreeSet::new();
+    eprintln!("tor: {of_tor:#?}");
+    while !of_tor.is_subset(&ours) {
+        ours.extend(events.next().inspect(|event| eprint!("ours: {event}")));
+    }
+    assert_eq!(owner.ask("GETINFO status/bootstrap-phase"), phase);
 }

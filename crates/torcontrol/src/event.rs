@@ -41,6 +41,13 @@ const SILENT_EVENTS: [&str; 17] = [
 /// An event of the process, to which controllers can subscribe.
 #[derive(Clone, Debug)]
 pub enum ControlEvent {
+    /// A descriptor was built.
+    Created {
+        /// The service.
+        address: OnionAddress,
+        /// The blinded key of the descriptor's time period.
+        blinded_key: [u8; 32],
+    },
     /// The upload of a descriptor has reached a stage.
     Upload(UploadEvent),
     /// The progress of the process's start, in percent.
@@ -54,12 +61,16 @@ pub enum ControlEvent {
 }
 
 /// Reports that the upload of a descriptor to one HSDir has reached a stage.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct UploadEvent {
     /// The service.
     pub address: OnionAddress,
     /// The HSDir's RSA identity.
     pub hsdir: [u8; 20],
+    /// The HSDir's nickname.
+    pub nickname: String,
+    /// The HSDir's index on the hash ring of the descriptor's time period.
+    pub hsdir_index: [u8; 32],
     /// The blinded key of the descriptor's time period.
     pub blinded_key: [u8; 32],
     /// The stage that the upload has reached.
@@ -93,7 +104,7 @@ impl ControlEvent {
     /// Returns the name by which a controller subscribes to this event.
     pub(crate) fn name(&self) -> &'static str {
         match self {
-            ControlEvent::Upload(_) => "HS_DESC",
+            ControlEvent::Created { .. } | ControlEvent::Upload(_) => "HS_DESC",
             ControlEvent::Bootstrap(_) | ControlEvent::Circuits(_) => "STATUS_CLIENT",
             ControlEvent::Liveness(_) => "NETWORK_LIVENESS",
             ControlEvent::Log(entry) if entry.level == Level::ERROR => "ERR",
@@ -105,6 +116,10 @@ impl ControlEvent {
 
     pub(crate) fn to_reply(&self) -> ControlReply {
         let text = match self {
+            ControlEvent::Created { address, blinded_key } => {
+                let descriptor_id = STANDARD_NO_PAD.encode(blinded_key);
+                format!("CREATED {} UNKNOWN UNKNOWN {descriptor_id}", service_id(*address))
+            }
             ControlEvent::Upload(upload) => upload.text(),
             ControlEvent::Bootstrap(percent) => bootstrap_phase(*percent),
             ControlEvent::Circuits(true) => "NOTICE CIRCUIT_ESTABLISHED".to_owned(),
@@ -120,10 +135,12 @@ impl ControlEvent {
 
 impl UploadEvent {
     /// Returns the text after `HS_DESC` (control-spec, section 4.1.25).
-    fn text(self) -> String {
+    fn text(&self) -> String {
         let (action, detail) = match self.stage {
             UploadStage::Begun => {
-                ("UPLOAD", format!(" {}", STANDARD_NO_PAD.encode(self.blinded_key)))
+                let descriptor_id = STANDARD_NO_PAD.encode(self.blinded_key);
+                let index = HEXUPPER.encode(&self.hsdir_index);
+                ("UPLOAD", format!(" {descriptor_id} HSDIR_INDEX={index}"))
             }
             UploadStage::Accepted => ("UPLOADED", String::new()),
             UploadStage::Refused => ("FAILED", " REASON=UPLOAD_REJECTED".to_owned()),
@@ -131,7 +148,7 @@ impl UploadEvent {
         };
         let service = service_id(self.address);
         let hsdir = HEXUPPER.encode(&self.hsdir);
-        format!("{action} {service} UNKNOWN ${hsdir}{detail}")
+        format!("{action} {service} UNKNOWN ${hsdir}~{}{detail}", self.nickname)
     }
 }
 

@@ -23,6 +23,18 @@ async fn replies(process: &MockProcess, script: &str) -> String {
     String::from_utf8(written).expect("replies are text")
 }
 
+/// An event about an upload for the first service.
+fn upload(stage: UploadStage) -> ControlEvent {
+    ControlEvent::Upload(UploadEvent {
+        address: address(SERVICE_IDS[0]),
+        hsdir: [0xab; 20],
+        nickname: "relay".to_owned(),
+        hsdir_index: [0xcd; 32],
+        blinded_key: [0; 32],
+        stage,
+    })
+}
+
 #[tokio::test]
 async fn every_argument_of_add_onion_reaches_the_process() {
     let process = MockProcess::new();
@@ -145,16 +157,14 @@ async fn a_paused_connection_goes_on_in_another_process_with_its_bytes_events_an
     let bound = |id| ListedOnion { address: address(id), is_detached: false };
     new.state().services = SERVICE_IDS.map(bound).to_vec();
     let server = ControlServer::new(&new);
-    let (address, stage) = (address(SERVICE_IDS[0]), UploadStage::Accepted);
-    let upload = UploadEvent { address, hsdir: [0xab; 20], blinded_key: [0; 32], stage };
-    let missed = [ControlEvent::Liveness(true), ControlEvent::Upload(upload)];
+    let missed = [ControlEvent::Liveness(true), upload(UploadStage::Accepted)];
     let adopted = server.adopt(&state.expect("it has paused"), &missed).expect("a state");
     server.remove_unclaimed_services(&secrets).await;
     assert_eq!(new.state().calls, [format!("remove {}.onion", SERVICE_IDS[1])]);
     commands.write_all(b"INFO onions/current\nQUIT\n").await.expect("there is room");
     let id = SERVICE_IDS[0];
     let expected = format!(
-        "250-ServiceID={id}\n250 OK\n650 HS_DESC UPLOADED {id} UNKNOWN ${}\n250 OK\n\
+        "250-ServiceID={id}\n250 OK\n650 HS_DESC UPLOADED {id} UNKNOWN ${}~relay\n250 OK\n\
          250-onions/current={id}\n250 OK\n250 closing connection",
         "AB".repeat(20)
     );
@@ -196,9 +206,7 @@ async fn a_slow_controller_gets_the_newest_events_until_the_server_pauses() {
         controller.read_exact(&mut [0; 2 * "250 OK\r\n".len()]).await.expect("two replies");
         let ends = [UploadStage::Accepted, UploadStage::Refused, UploadStage::Failed];
         for stage in [UploadStage::Begun; CONTROL_EVENTS_MAX].into_iter().chain(ends) {
-            let address = address(SERVICE_IDS[0]);
-            let event = UploadEvent { address, hsdir: [0xab; 20], blinded_key: [0; 32], stage };
-            process.events.send(ControlEvent::Upload(event)).expect("the session has subscribed");
+            process.events.send(upload(stage)).expect("the session has subscribed");
         }
         let mut lines = controller.lines();
         let mut events = Vec::new();
@@ -211,9 +219,9 @@ async fn a_slow_controller_gets_the_newest_events_until_the_server_pauses() {
         events
     };
     let (_, events) = tokio::join!(server.serve(server.slot().await, stream, &secrets), controller);
-    let place = format!("{} UNKNOWN ${}", SERVICE_IDS[0], "AB".repeat(20));
+    let place = format!("{} UNKNOWN ${}~relay", SERVICE_IDS[0], "AB".repeat(20));
     let newest = [
-        format!("650 HS_DESC UPLOAD {place} {}", "A".repeat(43)),
+        format!("650 HS_DESC UPLOAD {place} {} HSDIR_INDEX={}", "A".repeat(43), "CD".repeat(32)),
         format!("650 HS_DESC UPLOADED {place}"),
         format!("650 HS_DESC FAILED {place} REASON=UPLOAD_REJECTED"),
         format!("650 HS_DESC FAILED {place} REASON=UNEXPECTED"),

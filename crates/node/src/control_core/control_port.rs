@@ -8,7 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustbalance_config::{ControlAddress, ControlConfig};
-use rustbalance_onion::publish::notice::{UploadNotice, UploadObserver, UploadStep};
+use rustbalance_onion::publish::notice::{
+    DescriptorNotice, UploadNotice, UploadObserver, UploadStep,
+};
 use rustbalance_runtime as runtime;
 use rustbalance_runtime::net::next_connection;
 use rustbalance_torcontrol::limits::CONTROL_CONNECTIONS_MAX;
@@ -115,20 +117,35 @@ pub(super) async fn send_events(components: Components, log_book: Option<Arc<dyn
     }
 }
 
-/// Returns an observer that passes the upload events of this address to subscribed controllers.
+/// Returns an observer that passes the descriptor events of this address to subscribed controllers.
 pub(super) fn upload_observer(components: &Components, address: OnionAddress) -> UploadObserver {
     let events = components.control_events.clone();
-    Arc::new(move |UploadNotice { hsdir, blinded_key, step }| {
-        let stage = match step {
-            UploadStep::Begun => UploadStage::Begun,
-            UploadStep::Taken => UploadStage::Accepted,
-            UploadStep::Refused => UploadStage::Refused,
-            UploadStep::Failed => UploadStage::Failed,
+    Arc::new(move |notice| {
+        let event = match notice {
+            DescriptorNotice::Built(blinded_key) => ControlEvent::Created { address, blinded_key },
+            DescriptorNotice::Upload(upload) => ControlEvent::Upload(upload_event(address, upload)),
         };
-        let upload = UploadEvent { address, hsdir, blinded_key, stage };
         // Fails if no controller listens.
-        let _ = events.send(ControlEvent::Upload(upload));
+        let _ = events.send(event);
     })
+}
+
+fn upload_event(address: OnionAddress, notice: UploadNotice) -> UploadEvent {
+    let UploadNotice { hsdir, blinded_key, step } = notice;
+    let stage = match step {
+        UploadStep::Begun => UploadStage::Begun,
+        UploadStep::Taken => UploadStage::Accepted,
+        UploadStep::Refused => UploadStage::Refused,
+        UploadStep::Failed => UploadStage::Failed,
+    };
+    UploadEvent {
+        address,
+        hsdir: hsdir.identity,
+        nickname: hsdir.nickname.clone(),
+        hsdir_index: hsdir.index,
+        blinded_key,
+        stage,
+    }
 }
 
 impl ControlConnections {
@@ -165,7 +182,9 @@ impl ControlConnections {
             && let Some(passed) = passed_connections::receive(old_process).await
         {
             let queued = (0..events.len()).filter_map(|_| events.try_recv().ok());
-            uploads.extend(queued.filter(|event| matches!(event, ControlEvent::Upload(_))));
+            uploads.extend(queued.filter(|event| {
+                matches!(event, ControlEvent::Created { .. } | ControlEvent::Upload(_))
+            }));
             let Ok(mut stream) = control_socket::from_socket(passed.socket) else { continue };
             let Some(adopted) = self.server.adopt(&passed.state, &uploads) else { continue };
             let shared = self.clone();

@@ -37,6 +37,17 @@ pub(crate) enum HashRing {
     Disaster(TimePeriod),
 }
 
+/// An HSDir, as the control port names it.
+#[derive(Debug)]
+pub struct HsdirName {
+    /// The relay's RSA identity.
+    pub identity: [u8; 20],
+    /// The relay's nickname, which has only ASCII letters and digits.
+    pub nickname: String,
+    /// The relay's index on the ring of the descriptor's time period.
+    pub index: [u8; 32],
+}
+
 /// Returns the rings of all periods that a service publishes for, according to the consensus in
 /// `netdir`.
 pub(crate) fn live_rings(netdir: &NetDir) -> Vec<HashRing> {
@@ -98,13 +109,29 @@ impl HashRing {
         netdir: &Arc<NetDir>,
         blinded: HsBlindId,
     ) -> Option<Vec<OwnedCircTarget>> {
+        let spread = netdir.params().hsdir_spread_store.get();
+        Some(responsible_hsdirs(netdir, self.key(netdir)?, &blinded, spread))
+    }
+
+    /// Returns the names of `hsdir` on this ring; `None` if the directory lacks the ring or the
+    /// relay.
+    pub(crate) fn name(&self, netdir: &NetDir, hsdir: &OwnedCircTarget) -> Option<HsdirName> {
+        let (period, shared_random) = self.key(netdir)?;
+        let relay = netdir.by_ids(hsdir)?;
+        Some(HsdirName {
+            identity: relay.rsa_id().to_bytes(),
+            nickname: relay.rs().nickname().to_owned(),
+            index: hsdir_index(period, relay.id().as_bytes(), &shared_random),
+        })
+    }
+
+    fn key(&self, netdir: &NetDir) -> Option<RingKey> {
         let period = self.time_period();
         let shared_random = match self {
             HashRing::Directory(_) => shared_random(netdir, period)?,
             HashRing::Disaster(_) => disaster_value(period),
         };
-        let spread = netdir.params().hsdir_spread_store.get();
-        Some(responsible_hsdirs(netdir, (period, shared_random), &blinded, spread))
+        Some((period, shared_random))
     }
 }
 

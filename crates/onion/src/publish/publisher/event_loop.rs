@@ -32,7 +32,7 @@ use crate::limits;
 use crate::probe::take_over;
 use crate::publish::fence::Fence;
 use crate::publish::hsdir::{self, Held, UploadError};
-use crate::publish::notice::{UploadNotice, UploadObserver, UploadStep};
+use crate::publish::notice::{DescriptorNotice, UploadNotice, UploadObserver, UploadStep};
 use crate::service::Service;
 use crate::service::permit::Reason;
 
@@ -208,9 +208,9 @@ impl Network {
         }
     }
 
-    fn notify(&self, notice: Option<UploadNotice>, step: UploadStep) {
+    fn notify(&self, notice: Option<&UploadNotice>, step: UploadStep) {
         if let Some((observer, notice)) = self.observer.as_ref().zip(notice) {
-            observer(UploadNotice { step, ..notice });
+            observer(DescriptorNotice::Upload(UploadNotice { step, ..notice.clone() }));
         }
     }
 
@@ -220,9 +220,9 @@ impl Network {
         // Notify before waiting for a circuit: a control port client gives up once all uploads that
         // it knows of have failed.
         let notice = queued.notice();
-        self.notify(notice, UploadStep::Begun);
+        self.notify(notice.as_ref(), UploadStep::Begun);
         let rate_limit_wait = self.while_fence_is_open(self.tor.wait_for_rate_limit()).await;
-        let DueUpload { id, hsdir, text, keys } = queued.begin();
+        let DueUpload { id, hsdir, text, keys, .. } = queued.begin();
         let result = match rate_limit_wait {
             // Another process or node has taken over the publishing.
             Ok(()) if self.service.permit.is_elsewhere() => Err(UploadError::NotWanted),
@@ -236,7 +236,7 @@ impl Network {
             Err(UploadError::Refused(_)) => UploadStep::Refused,
             Err(_) => UploadStep::Failed,
         };
-        self.notify(notice, step);
+        self.notify(notice.as_ref(), step);
         if let Err(error) = &result {
             tracing::debug!("upload: {error}");
         }

@@ -7,7 +7,6 @@
 use std::sync::Arc;
 
 use rustbalance_types::sync::Mutex;
-use tor_linkspec::HasRelayIds as _;
 
 use super::round::DueUpload;
 use crate::publish::notice::{UploadNotice, UploadStep};
@@ -25,7 +24,7 @@ impl QueuedUpload {
     pub(super) fn notice(&self) -> Option<UploadNotice> {
         let upload = self.0.lock();
         Some(UploadNotice {
-            hsdir: upload.hsdir.rsa_identity()?.to_bytes(),
+            hsdir: upload.name.clone()?,
             blinded_key: *upload.keys.blinded.as_ref(),
             step: UploadStep::Begun,
         })

@@ -22,7 +22,7 @@ use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
 use super::announcement::{Announcement, Announcing};
 use super::now::Now;
-use crate::descriptor::hash_ring::ring_position;
+use crate::descriptor::hash_ring::{HsdirName, ring_position};
 use crate::descriptor::period::{Period, PeriodError, ReadKeys};
 use crate::descriptor::spread::Spread;
 use crate::descriptor::{self, Descriptor, DescriptorError, DescriptorTerms, point_id};
@@ -77,6 +77,7 @@ pub(super) struct Question {
 pub(super) struct DueUpload {
     pub(super) id: UploadId,
     pub(super) hsdir: OwnedCircTarget,
+    pub(super) name: Option<Arc<HsdirName>>,
     pub(super) text: Arc<str>,
     /// The keys to request and to decrypt the HSDir's descriptor.
     pub(super) keys: ReadKeys,
@@ -139,6 +140,7 @@ enum UploadProgress {
 /// An HSDir of the round, and the state of the upload to it.
 struct UploadTarget {
     hsdir: OwnedCircTarget,
+    name: Option<Arc<HsdirName>>,
     position: Position,
     /// The index of the document that this HSDir gets.
     variant: usize,
@@ -253,6 +255,7 @@ impl Round {
         let target = |(index, hsdir): (usize, OwnedCircTarget)| {
             let position = ring_position(index, &hsdir, netdir);
             UploadTarget {
+                name: period.ring.name(netdir, &hsdir).map(Arc::new),
                 hsdir,
                 variant: spread.set_for(position.replica.into(), position.position.into()),
                 position,
@@ -433,6 +436,7 @@ impl Round {
         Some(DueUpload {
             id: UploadId { round: self.number, hsdir_index },
             hsdir: target.hsdir.clone(),
+            name: target.name.clone(),
             text: Arc::clone(&self.variants[target.variant].text),
             keys: self.keys.clone(),
         })

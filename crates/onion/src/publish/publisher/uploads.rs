@@ -20,6 +20,7 @@ use crate::descriptor::spread::{SetLayout, spread};
 use crate::descriptor::{self, DescriptorError, short_point_id};
 use crate::limits::{ACCEPTED_BY_ALL_SECONDS_MAX, DESCRIPTOR_BYTES_GOOD_MAX};
 use crate::publish::hsdir::HeldDescriptor;
+use crate::publish::notice::DescriptorNotice;
 use crate::status::LiveDescriptor;
 
 impl Publisher {
@@ -46,6 +47,10 @@ impl Publisher {
                     round.announcing = Announcing::Waiting(now.instant);
                 }
                 self.warn_of_size(&round);
+                if let Some(observer) = &self.observer {
+                    let key = self.periods.live[index].period.blinded_id();
+                    observer(DescriptorNotice::Built(*key.as_ref()));
+                }
                 self.service.table.note_published_points(round.points());
                 // When an authorized client is removed, the published introduction points are
                 // replaced (*retired*), because that client knows them. If a client was removed
