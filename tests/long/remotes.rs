@@ -135,3 +135,52 @@ fn remote_instances_serve_one_address_leave_when_they_die_and_come_back_with_new
     published(&service, 3, 60);
     reach(&lab, &onion, &["here", "first", "second"]);
 }
+
+/// Whether this tor has warned of an introduction that it cannot decrypt.
+fn has_warned(instance: &OnionService) -> bool {
+    let log = std::fs::read_to_string(instance.hs_dir.with_file_name("notice.log"));
+    log.expect("tor has a log").contains("Could not get valid INTRO2 keys")
+}
+
+#[test]
+fn an_instance_that_does_not_answer_for_the_address_is_left_out_until_it_is_mended() {
+    let lab = Lab::shared(Size::Small).expect("a lab can be had");
+    let root = tempfile::tempdir().expect("a temporary directory can be made");
+    let spec =
+        Spec { instances: 1, backends: vec![page(&lab, root.path(), "here")], ..Spec::default() };
+    let service = Service::start(&lab, &spec);
+    let onion = service.onion.clone();
+    let right = instance(&lab, root.path(), &onion, "right");
+    let ports = vec![(80, page(&lab, root.path(), "plain"))];
+    let plain = OnionServiceSpec { extra: String::new(), ..OnionServiceSpec::instance(ports) };
+    let plain = lab.onion_service(&plain).expect("tor starts");
+    let astray = instance(&lab, root.path(), &right.hostname, "astray");
+
+    let tables = remotes(&[("right", &right), ("plain", &plain), ("astray", &astray)]);
+    let service_lines = format!("remote_interval_min_s = {POLL_SECONDS}\n{tables}");
+    service.configure(&lab, &Spec { service_lines, ..spec });
+    service.signal(Signal::SIGHUP);
+    let is_blamed = |one: &Value| {
+        assert!(one["state"] != "serving" && one["intro_points"] == 0, "{one:#}");
+        one["reason"].as_str().is_some_and(|text| text.contains("OnionBalanceInstance 1"))
+    };
+    wait_until("both are blamed", 240, || {
+        let status = service.service_status();
+        let instances = status["instances"].as_array().expect("a list").iter();
+        let wrong = instances.filter(|one| one["name"] == "plain" || one["name"] == "astray");
+        (wrong.filter(|one| is_blamed(one)).count() == 2).then_some(())
+    })
+    .unwrap_or_else(|error| panic!("{error}\n{:#}\n{}", service.service_status(), service.log()));
+    assert_eq!(of_name(&service.service_status(), "plain")["state"], "failed");
+    assert_eq!(service.log().matches("no client can use the remote instance").count(), 2);
+    published(&service, 2, 120);
+    reach(&lab, &onion, &["here", "right"]);
+    assert!(has_warned(&plain) && has_warned(&astray));
+    assert!(!has_warned(&right), "probes cause no warning");
+
+    let ob_config = format!("MasterOnionAddress {onion}\n");
+    std::fs::write(astray.hs_dir.join("ob_config"), ob_config).expect("it is writable");
+    lab.restart_onion_service(&astray).expect("it starts again");
+    published(&service, 3, 180);
+    reach(&lab, &onion, &["here", "right", "astray"]);
+}

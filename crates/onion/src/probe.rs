@@ -13,6 +13,7 @@
 //! module performs the steps itself, with circuits from the same pool and with arti's handshakes.
 
 mod hsdirs;
+mod instance;
 mod rendezvous;
 mod report;
 mod stream;

@@ -183,9 +183,10 @@ async fn wait_for_keys(service: &ServiceShared) {
 /// Keep fetching the introduction points of a service's instances on other machines, until the
 /// service is handed over or drains.
 pub(super) async fn fetch_remotes(service: Arc<ServiceShared>, pool: CircuitPool) {
+    let address = service.keys.borrow().onion_address();
     tokio::select! {
         // Returns at once if there are no remote instances.
-        () = remote::keep(&service.service, &pool) => {}
+        () = remote::keep(&service.service, address, &pool) => {}
         () = service.wait_until(RunCommand::HandedOver) => {}
     }
 }

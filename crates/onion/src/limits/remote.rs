@@ -54,8 +54,9 @@ pub(crate) const PROBE_REFUSALS: u32 = 5;
 /// once a second.
 pub(crate) const PROBE_PAUSE_MS: u64 = 1_000;
 
-/// The size of the encrypted part of a probe's INTRODUCE1: a client's key, a payload that is padded
-/// to 246 bytes as in C tor, and a MAC.
-pub(crate) const PROBE_BODY_BYTES: usize = 32 + 246 + 32;
+/// The visits under each of two addresses that decide whether an instance answers only for its own.
+/// A flooded instance that serves half of its clients is blamed in one check of 512, until the next
+/// visit gets through.
+pub(crate) const ADDRESS_CHECK_VISITS: usize = 4;
 
 const _: () = assert!(REMOTE_INTERVAL_SECONDS_MIN_DEFAULT <= REMOTE_INTERVAL_SECONDS_MAX_DEFAULT);

@@ -1,10 +1,11 @@
 //! Probes whether an introduction point of another instance still exists. A probe acts like a
-//! client: it builds a circuit to the point's relay and sends an INTRODUCE1, but with a random body
-//! that no key decrypts. Used for remote instances.
+//! client: it builds a circuit to the point's relay and sends an INTRODUCE1, but with a payload
+//! of zeros. Used for remote instances.
 //!
 //! The relay looks up the point by its key and answers at once (rend-spec-v3, section 3.3): either
-//! it has no such point, or it has passed the message on. The instance cannot decrypt the message,
-//! and drops it. That takes a twentieth of the work of serving a client.
+//! it has no such point, or it has passed the message on. The instance decrypts the message, finds
+//! no rendezvous point in it, and drops it. C tor warns only of a message that it cannot decrypt,
+//! so a probe leaves nothing in the log of an instance that answers for our address.
 //!
 //! Probes are needed because a descriptor does not show whether its points still exist: HSDirs keep
 //! the descriptor of a dead instance for three hours.
@@ -16,12 +17,15 @@
 
 use std::time::Duration;
 
-use rand::{Rng as _, RngExt as _};
+use rand::RngExt as _;
 use rustbalance_runtime as runtime;
 use rustbalance_tor::stack::CircuitPool;
 use rustbalance_tor::turns::Purpose;
-use tor_cell::relaycell::hs::IntroduceAckStatus;
+use tor_cell::relaycell::hs::{AuthKeyType, IntroduceAckStatus};
+use tor_cell::relaycell::msg::{Body as _, Introduce1};
+use tor_hscrypto::Subcredential;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
+use tor_proto::client::circuit::handshake::hs_ntor::{HsNtorClientState, HsNtorServiceInfo};
 
 use crate::limits;
 
@@ -41,13 +45,14 @@ pub(crate) enum Presence {
 pub(crate) async fn probe(
     pool: &CircuitPool,
     point: &IntroPointDesc,
+    subcredential: Subcredential,
     may_be_rate_limited: bool,
 ) -> Presence {
     let ask_after = |pause: Duration| async move {
         if !pause.is_zero() {
             runtime::sleep(pause).await;
         }
-        ask(pool, point).await
+        ask(pool, point, subcredential).await
     };
     ask_repeatedly(may_be_rate_limited, ask_after).await
 }
@@ -71,15 +76,26 @@ async fn ask_repeatedly<F: Future<Output = Presence>>(
     presence
 }
 
+/// Returns the encrypted part of a probe's INTRODUCE1, whose payload is all padding.
+fn empty_introduction(point: &IntroPointDesc, subcredential: Subcredential) -> Option<Vec<u8>> {
+    let session_key = point.ipt_sid_key();
+    let mut header: Vec<u8> = Vec::new();
+    Introduce1::new(AuthKeyType::ED25519_SHA3_256, session_key.as_bytes().to_vec(), Vec::new())
+        .encode_onto(&mut header)
+        .ok()?;
+    let service =
+        HsNtorServiceInfo::new(point.svc_ntor_key().clone(), session_key.clone(), subcredential);
+    HsNtorClientState::new(&mut rand::rng(), service).client_send_intro(&header, &[]).ok()
+}
+
 /// Send one INTRODUCE1.
-async fn ask(pool: &CircuitPool, point: &IntroPointDesc) -> Presence {
+async fn ask(pool: &CircuitPool, point: &IntroPointDesc, subcredential: Subcredential) -> Presence {
     // Wait until the rate limit allows a new circuit. `Purpose::Poll` is the lowest priority.
     if let Err(error) = pool.turn(Purpose::Poll).await {
         tracing::debug!("probe of an introduction point: {error}");
         return Presence::Unknown;
     }
-    let mut body = vec![0; limits::PROBE_BODY_BYTES];
-    rand::rng().fill_bytes(&mut body);
+    let Some(body) = empty_introduction(point, subcredential) else { return Presence::Unknown };
     let deadline = Duration::from_millis(limits::PROBE_MS_MAX);
     match runtime::timeout(deadline, pool.introduce(point, body)).await {
         Ok(Ok(IntroduceAckStatus::NOT_RECOGNIZED)) => Presence::Gone,

@@ -112,8 +112,7 @@ impl RemoteView {
         if now.saturating_duration_since(stored.fetched_at) >= LIFETIME {
             return Err("the descriptor has expired, and no HSDir has a newer one");
         }
-        let mut points = stored.contents.points.clone();
-        points.retain(|point| self.is_present(point));
+        let points = self.present_points();
         if points.is_empty() {
             return Err(
                 "the introduction points are gone: the instance has stopped or has new ones",
@@ -123,6 +122,11 @@ impl RemoteView {
             return Err(self.fetch_error.as_deref().unwrap_or("the instance cannot be reached"));
         }
         Ok((points, stored.contents.congestion_control))
+    }
+
+    /// Returns the points of the stored descriptor that are not lost.
+    pub(super) fn present_points(&self) -> Vec<IntroPointDesc> {
+        self.points().iter().filter(|point| self.is_present(point)).cloned().collect()
     }
 
     pub(super) fn has_descriptor(&self) -> bool {
