@@ -102,6 +102,10 @@ pub(super) fn measure(stage: &Stage, chain: &Chain, fault: Fault) -> Result<Valu
     let row_time = REQUEST_INTERVAL * IN_A_ROW as u32;
     requests
         .make_while(|requests| requests.first.elapsed() < applied + seconds(requests) + row_time);
+    if spare.is_some() {
+        // Otherwise a takeover that has failed would count against the front end.
+        stage.reach_backend_anew(chain)?;
+    }
     values.extend([
         (RECOVERY, seconds(&requests).as_secs_f64()),
         (HAS_RECOVERED, f64::from(seconds(&requests) < most)),

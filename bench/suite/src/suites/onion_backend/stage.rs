@@ -78,6 +78,8 @@ pub(super) struct Chain {
     pub(super) front_end: Tree,
     /// The backend's tor.
     pub(super) backend: Client,
+    /// Its address, with `.onion`.
+    backend_onion: String,
     /// Its `HiddenServiceDir`.
     pub(super) backend_dir: PathBuf,
     /// Their machines.
@@ -141,26 +143,37 @@ impl Stage {
             }
         };
         // No front end is asked before its backend is published.
-        self.served_visitors(&address, 1).context("the backend")?;
+        self.served(0, &address).context("the backend")?;
         let backend_dir = service_dir(back);
-        Ok(Chain { onion, front_end: Tree { roots }, backend, backend_dir, _machines: machines })
+        Ok(Chain {
+            onion,
+            front_end: Tree { roots },
+            backend,
+            backend_onion: address,
+            backend_dir,
+            _machines: machines,
+        })
     }
 
     /// Returns so many visitors of a front end, each of whom has had a page.
     pub(super) fn visitors(&self, chain: &Chain, count: usize) -> Result<Vec<Visitor>> {
-        self.served_visitors(&chain.onion, count).context("the front end")
+        let served = |number: &usize| self.served(*number, &chain.onion).context("the front end");
+        side_by_side(&Vec::from_iter(0..count), served).into_iter().collect()
     }
 
-    fn served_visitors(&self, onion: &str, count: usize) -> Result<Vec<Visitor>> {
-        let served = |number: &usize| {
-            let client = &self.clients[number % self.clients.len()];
-            wait_until("a first page", WAIT_SECONDS_MAX, || {
-                let visitor =
-                    Visitor { client: client.clone(), user: fresh_user(), onion: onion.to_owned() };
-                visitor.fetch(&self.page).is_ok().then_some(visitor)
-            })
-        };
-        side_by_side(&Vec::from_iter(0..count), served).into_iter().collect()
+    /// Waits until the backend's address serves a client that has no descriptor of it yet.
+    pub(super) fn reach_backend_anew(&self, chain: &Chain) -> Result<()> {
+        self.served(1, &chain.backend_onion).map(drop).context("the new backend")
+    }
+
+    /// Returns a visitor that has had a page. Its `number` decides its process.
+    fn served(&self, number: usize, onion: &str) -> Result<Visitor> {
+        let client = &self.clients[number % CLIENT_PROCESSES];
+        wait_until("a first page", WAIT_SECONDS_MAX, || {
+            let visitor =
+                Visitor { client: client.clone(), user: fresh_user(), onion: onion.to_owned() };
+            visitor.fetch(&self.page).is_ok().then_some(visitor)
+        })
     }
 }
 
