@@ -57,7 +57,7 @@ fn write(place: &Place, name: &str, contents: impl AsRef<[u8]>) {
     let directory = path.parent().expect("it is in the place");
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(directory).expect("it is ours");
     std::fs::write(&path, contents).expect("it is ours");
-    std::fs::set_permissions(&path, PermissionsExt::from_mode(0o600)).expect("it is ours");
+    std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o600)).expect("it is ours");
 }
 
 /// Imports `source`, and checks that a new key exists exactly if the command succeeds.
@@ -185,7 +185,7 @@ fn a_directory_is_imported_if_it_holds_one_key() {
     assert_refused(&place, "copy", "give the key's file");
     write(&place, &of_onionbalance, tor_file(&other));
     assert_refused(&place, "onionbalance", "not of the address in its name");
-    let open = PermissionsExt::from_mode(0o777);
+    let open = std::fs::Permissions::from_mode(0o777);
     std::fs::set_permissions(place.path("arti/keystore"), open).expect("it is ours");
     assert_refused(&place, "arti", "other users can write");
 }
