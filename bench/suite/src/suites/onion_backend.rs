@@ -32,13 +32,15 @@ use crate::turns;
 pub(crate) const NAME: &str = "onion-backend";
 /// The name of the binary of `--rustbalance` as a subject.
 const OURS: &str = "RustBalance";
+/// The name of the control that shows whether this machine can carry a higher rate.
+const EIGHT_CIRCUITS: &str = "C tor with eight circuits";
 
 /// The length of a time period in a fast lab.
 const FAST_PERIOD: Duration = Duration::from_secs(8 * 60);
 /// About the time in which a fast lab and the subjects on it start.
 const START_TIME: Duration = Duration::from_secs(120);
 /// About the time of [`Case::Downloads`].
-const DOWNLOADS_TIME: Duration = Duration::from_secs(180);
+const DOWNLOADS_TIME: Duration = Duration::from_secs(240);
 
 /// What is measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -160,16 +162,15 @@ fn subjects<'a>(
     case: Case,
 ) -> Vec<(String, FrontEnd<'a>)> {
     let ours = FrontEnd::RustBalance(&bench.site.rustbalance);
+    let c_tor = FrontEnd::CTor { circuits: 1 };
     let (is_full, has_ratios) = (bench.level == Level::Full, case == Case::Downloads);
     let has_peer = bench.level != Level::Smoke || has_ratios;
     let subjects = [
         (OURS.to_owned(), Some(ours)),
         (format!("{OURS}{AGAIN}"), is_full.then_some(ours)),
-        (C_TOR.to_owned(), has_peer.then_some(FrontEnd::CTor)),
-        (
-            C_TOR_AGAIN.to_owned(),
-            bench.level.pick(false, has_ratios, true).then_some(FrontEnd::CTor),
-        ),
+        (C_TOR.to_owned(), has_peer.then_some(c_tor)),
+        (C_TOR_AGAIN.to_owned(), bench.level.pick(false, has_ratios, true).then_some(c_tor)),
+        (EIGHT_CIRCUITS.to_owned(), has_ratios.then_some(FrontEnd::CTor { circuits: 8 })),
         (OTHER.to_owned(), other.map(FrontEnd::RustBalance)),
     ];
     subjects.into_iter().filter_map(|(name, front_end)| Some((name, front_end?))).collect()

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use super::faults::Fault;
-use super::{Case, NAME, OURS};
+use super::{Case, EIGHT_CIRCUITS, NAME, OURS};
 use crate::bench::{AGAIN, C_TORS};
 use crate::cost::{BUSY, FULL_PERCENT};
 use crate::sample::{Sample, Summary, paired_ratios, summary};
@@ -80,7 +80,7 @@ pub(crate) fn report(samples: &[Sample]) -> String {
     let again = format!("{OURS}{AGAIN}");
     let mut rows = String::new();
     for (title, case, figure) in ROWS {
-        let cells = [&[OURS, &again][..], &C_TORS, &[OTHER]].map(|subjects| {
+        let cells = [&[OURS, &again][..], &C_TORS, &[EIGHT_CIRCUITS], &[OTHER]].map(|subjects| {
             cell(figure, |figure| summary(samples, NAME, case.name(), subjects, figure))
         });
         if cells.iter().any(Option::is_some) {
@@ -93,8 +93,8 @@ pub(crate) fn report(samples: &[Sample]) -> String {
     }
     format!(
         "\n## An onion service as the backend\n\nThe median of the downloads, and the worst of the \
-         recoveries and of the CPUs' use.\n\n| | {OURS} | C tor with socat | {OTHER} |\n\
-         |---|---|---|---|\n{rows}"
+         recoveries and of the CPUs' use.\n\n\
+         | | {OURS} | C tor with socat | {EIGHT_CIRCUITS} | {OTHER} |\n|---|---|---|---|---|\n{rows}"
     )
 }
 

@@ -26,7 +26,7 @@ const LATENCY: Latency = Latency::ms(125, 0);
 const CLIENT_PROCESSES: usize = 2;
 /// The SOCKS port of a C tor front end, on its own machine.
 const SOCKS_PORT: u16 = 9050;
-/// The port of its socat.
+/// The port of its first socat.
 const SOCAT_PORT: u16 = 8080;
 /// Every file repeats so many random bytes. The number is prime, so no lost cell goes unnoticed.
 const BLOCK_BYTES: usize = 1_000_003;
@@ -37,7 +37,10 @@ pub(super) enum FrontEnd<'a> {
     /// This binary, with its defaults.
     RustBalance(&'a Path),
     /// An onion service of C tor, whose streams socat leads to the SOCKS port of the same tor.
-    CTor,
+    CTor {
+        /// Its circuits to the backend. Each has a socat with a SOCKS user of its own.
+        circuits: u16,
+    },
 }
 
 /// All that the subjects of a case share.
@@ -129,17 +132,19 @@ impl Stage {
     pub(super) fn chain(&self, program: FrontEnd<'_>, log: &Path) -> Result<Chain> {
         let machines = [self.machine()?, self.machine()?];
         let [back, front] = [&machines[0].lab, &machines[1].lab];
-        let (backend, address) = start_service(back, &self.web_server, "")?;
+        let (backend, address) = start_service(back, std::slice::from_ref(&self.web_server), "")?;
         let (onion, roots) = match program {
             FrontEnd::RustBalance(binary) => {
                 let ours = start_ours(front, binary, &format!("{address}:{PORT}"), "", log)?;
                 (ours.onion, vec![ours.pid])
             }
-            FrontEnd::CTor => {
+            FrontEnd::CTor { circuits } => {
+                let ports = SOCAT_PORT..SOCAT_PORT + circuits;
+                let targets = Vec::from_iter(ports.clone().map(|port| format!("127.0.0.1:{port}")));
                 let socks = format!("SocksPort 127.0.0.1:{SOCKS_PORT}");
-                let (tor, onion) =
-                    start_service(front, &format!("127.0.0.1:{SOCAT_PORT}"), &socks)?;
-                (onion, vec![tor.pid(), start_socat(front, &address)?])
+                let (tor, onion) = start_service(front, &targets, &socks)?;
+                let socats = ports.map(|port| start_socat(front, port, &address));
+                (onion, socats.chain([Ok(tor.pid())]).collect::<Result<_>>()?)
             }
         };
         // No front end is asked before its backend is published.
@@ -232,21 +237,23 @@ fn service_dir(machine: &Lab) -> PathBuf {
     machine.dir().join("hs")
 }
 
-/// Starts an onion service of C tor that leads to `target`, and returns its address too. It is a
-/// client to the lab, which gives it a control socket that every namespace reaches.
-fn start_service(machine: &Lab, target: &str, torrc: &str) -> Result<(Client, String)> {
+/// Starts an onion service of C tor that leads each stream to a random one of `targets`, and
+/// returns its address too. It is a client to the lab, which gives it a control socket that every
+/// namespace reaches.
+fn start_service(machine: &Lab, targets: &[String], torrc: &str) -> Result<(Client, String)> {
     let dir = service_dir(machine);
-    let torrc =
-        format!("HiddenServiceDir {}\nHiddenServicePort {PORT} {target}\n{torrc}", dir.display());
+    let ports = targets.iter().map(|target| format!("HiddenServicePort {PORT} {target}\n"));
+    let torrc = format!("HiddenServiceDir {}\n{}{torrc}", dir.display(), String::from_iter(ports));
     let tor = machine.client_with("service", &torrc)?;
     Ok((tor, std::fs::read_to_string(dir.join("hostname"))?.trim().to_owned()))
 }
 
 /// Starts socat, and returns its process. It forks for each stream.
-fn start_socat(machine: &Lab, backend: &str) -> Result<u32> {
+fn start_socat(machine: &Lab, port: u16, backend: &str) -> Result<u32> {
     let mut socat = machine.command("socat");
-    socat.arg(format!("TCP4-LISTEN:{SOCAT_PORT},bind=127.0.0.1,fork,backlog=128,nodelay"));
-    socat.arg(format!("SOCKS4A:127.0.0.1:{backend}:{PORT},socksport={SOCKS_PORT},nodelay"));
+    socat.arg(format!("TCP4-LISTEN:{port},bind=127.0.0.1,fork,backlog=128,nodelay"));
+    let options = format!("socksport={SOCKS_PORT},socksuser={port},nodelay");
+    socat.arg(format!("SOCKS4A:127.0.0.1:{backend}:{PORT},{options}"));
     let pid = socat.stdin(Stdio::null()).stderr(Stdio::null()).spawn()?.id();
     machine.keep(pid)?;
     Ok(pid)
