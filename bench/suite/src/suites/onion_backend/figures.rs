@@ -94,7 +94,8 @@ pub(crate) fn report(samples: &[Sample]) -> String {
     format!(
         "\n## An onion service as the backend\n\nThe median of the downloads, and the worst of the \
          recoveries and of the CPUs' use.\n\n\
-         | | {OURS} | C tor with socat | {EIGHT_CIRCUITS} | {OTHER} |\n|---|---|---|---|---|\n{rows}"
+         | | {OURS} | C tor with socat | {EIGHT_CIRCUITS} | {OTHER} |\n\
+         |---|---|---|---|---|\n{rows}"
     )
 }
 
