@@ -325,7 +325,7 @@ impl FuzzedEngine {
     }
 
     fn check_events(&mut self) {
-        while let Some((key, data)) = self.engine.poll_introduction() {
+        while let Some((key, data)) = self.engine.poll_relay_message() {
             let far = self.far_side(key);
             assert_eq!(Some(data), far.introductions.pop_front(), "not what the relay has sent");
             let (hops, last) = path_of(far);

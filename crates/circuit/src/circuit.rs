@@ -16,6 +16,7 @@ use crate::buffer::BufferMemory;
 use crate::cell::{self, COMMAND_AT, Cell};
 use crate::congestion::CircuitWindow;
 use crate::crypto::{RelayLayer, VirtualHop};
+use crate::engine::Outgoing;
 use crate::event::{LinkKey, StreamKey};
 use crate::handshake::{Binding, Handshake};
 use crate::limits;
@@ -45,7 +46,8 @@ pub(crate) struct Circuit {
     pub(crate) pending_handshake: Option<PendingHandshake>,
     /// KH of the last relay: the handshake's output that authenticates an ESTABLISH_INTRO.
     pub(crate) binding: Binding,
-    /// Set once the last relay was asked to be an introduction point.
+    /// Set once the last relay was asked to be an introduction point, and while it owes a client's
+    /// request an answer.
     pub(crate) point: Option<PointState>,
     /// The client's state, on a rendezvous circuit that was joined with a client.
     pub(crate) client: Option<Box<Client>>,
@@ -60,11 +62,17 @@ pub(crate) enum PendingHandshake {
     Sent(Box<Handshake>, u8),
 }
 
-/// Whether a relay has answered ESTABLISH_INTRO.
+/// The last message between us and an introduction or rendezvous point.
 #[derive(Clone, Copy)]
 pub(crate) enum PointState {
+    /// ESTABLISH_INTRO.
     Requested,
+    /// INTRO_ESTABLISHED.
     Established,
+    RendezvousRequested,
+    RendezvousEstablished,
+    /// INTRODUCE1.
+    Introduced,
 }
 
 /// An entry in a circuit's stream table: the state of a stream ID that is in use.
@@ -120,6 +128,8 @@ pub(crate) struct Client {
     pub(crate) has_woken_writer: bool,
     /// Whether the engine has set a timer that wakes `blocked_writers`.
     pub(crate) has_writers_timer: bool,
+    /// Set if we are the client, and the other end is a service.
+    pub(crate) outgoing: Option<Box<Outgoing>>,
 }
 
 impl Circuit {
@@ -167,6 +177,7 @@ impl Client {
             blocked_writers: VecDeque::new(),
             has_woken_writer: false,
             has_writers_timer: false,
+            outgoing: None,
         }
     }
 
@@ -264,7 +275,7 @@ impl Client {
     /// Update `overfull_streams` after `stream`'s unread bytes or state have changed, and queue the
     /// circuit's SENDMEs if no stream holds them back any more.
     pub(crate) fn update_overfull(&mut self, stream: &mut StreamState, memory: &mut BufferMemory) {
-        let is_overfull = stream.is_overfull();
+        let is_overfull = stream.is_overfull() && self.outgoing.is_none();
         // `holds_sendmes` records whether `overfull_streams` counts this stream.
         let was_overfull = std::mem::replace(&mut stream.holds_sendmes, is_overfull);
         self.overfull_streams =

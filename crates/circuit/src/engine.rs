@@ -2,12 +2,13 @@
 //!
 //! The caller begins a circuit with [`NativeEngine::create`] and adds relays with
 //! [`NativeEngine::extend`]; [`EngineEvent::Extended`] reports each completed hop. The circuit then
-//! gets one of two uses:
+//! gets one of three uses:
 //!
 //! * [`NativeEngine::join_client`] makes it a rendezvous circuit. [`EngineEvent::Begin`] reports
 //!   each stream, which the caller accepts, reads, writes and ends.
 //! * [`NativeEngine::establish`] makes its last relay an introduction point. After
-//!   [`EngineEvent::Established`], [`NativeEngine::poll_introduction`] returns the introductions.
+//!   [`EngineEvent::Established`], [`NativeEngine::poll_relay_message`] returns the introductions.
+//! * [`outgoing`] makes it a client's circuit to another onion service.
 //!
 //! After any call, the caller takes the events with [`NativeEngine::poll_event`]. For each link for
 //! which [`NativeEngine::has_cells`] is true, it takes a batch of cells with
@@ -21,6 +22,7 @@ mod bulk;
 mod handshakes;
 mod inbound;
 mod outbound;
+mod outgoing;
 mod overload;
 #[cfg(test)]
 mod simulation;
@@ -38,6 +40,7 @@ use rand::rngs::StdRng;
 pub use self::build::{BuildError, Rendezvous};
 use self::bulk::BulkQueue;
 pub use self::outbound::{BatchSize, LinkBatch};
+pub(crate) use self::outgoing::Outgoing;
 use self::overload::{BuildAllowance, LinkReview};
 use self::table::EngineTable;
 use crate::buffer::BufferMemory;
@@ -83,8 +86,8 @@ pub struct NativeEngine {
     replies: Vec<(CircuitKey, HandshakeReply)>,
     /// Events that the caller has not polled yet.
     events: VecDeque<EngineEvent>,
-    /// The data of each INTRODUCE2 that the caller has not taken.
-    introductions: VecDeque<(CircuitKey, Vec<u8>)>,
+    /// The data of each INTRODUCE2, INTRODUCE_ACK or RENDEZVOUS2 that the caller has not taken.
+    relay_messages: VecDeque<(CircuitKey, Vec<u8>)>,
     /// Timers that wake blocked writers.
     timers: BTreeSet<(Instant, TimerTarget)>,
     /// Counts the bytes that buffers use, and keeps empty buffers for reuse.
@@ -181,7 +184,7 @@ impl NativeEngine {
             queued_handshakes: Vec::new(),
             replies: Vec::new(),
             events: VecDeque::new(),
-            introductions: VecDeque::new(),
+            relay_messages: VecDeque::new(),
             timers: BTreeSet::new(),
             memory: BufferMemory::default(),
             memory_bytes_max,
@@ -225,11 +228,11 @@ impl NativeEngine {
         self.events.pop_front()
     }
 
-    /// Returns the data of the next INTRODUCE2, with its circuit. Call this before
-    /// [`NativeEngine::poll_event`], because [`EngineEvent::Closed`] makes the circuit's key
-    /// invalid.
-    pub fn poll_introduction(&mut self) -> Option<(CircuitKey, Vec<u8>)> {
-        self.introductions.pop_front()
+    /// Returns the data of the next INTRODUCE2, INTRODUCE_ACK or RENDEZVOUS2, with its circuit. Call
+    /// this before [`NativeEngine::poll_event`], because [`EngineEvent::Closed`] makes the circuit's
+    /// key invalid.
+    pub fn poll_relay_message(&mut self) -> Option<(CircuitKey, Vec<u8>)> {
+        self.relay_messages.pop_front()
     }
 
     /// Returns when [`NativeEngine::handle_timeout`] has to be called next.
@@ -281,7 +284,7 @@ impl NativeEngine {
         }
         self.streams.trim();
         self.events.shrink_to_fit();
-        self.introductions.shrink_to_fit();
+        self.relay_messages.shrink_to_fit();
         if self.timers.is_empty() {
             self.timers = BTreeSet::new();
         }
@@ -325,33 +328,42 @@ impl NativeEngine {
     }
 
     /// If memory use is above the limit, close the circuits that use the most. If such a circuit is
-    /// already closed, the unread bytes of its streams are discarded.
+    /// already closed, the unread bytes of its streams are discarded. Each stream of an outgoing
+    /// circuit counts on its own.
     fn enforce_memory_limit(&mut self) {
         if self.memory.used_bytes <= self.memory_bytes_max {
             return;
         }
-        let mut usage = BTreeMap::<CircuitKey, (usize, Vec<StreamKey>)>::new();
+        let mut usage = BTreeMap::<MemoryUser, (usize, Vec<StreamKey>)>::new();
         for (key, circuit) in self.circuits.iter() {
             if let Some(client) = &circuit.client {
-                usage.insert(CircuitKey(key), (client.memory_bytes(), Vec::new()));
+                usage.insert((CircuitKey(key), None), (client.memory_bytes(), Vec::new()));
             }
         }
         let with_unread = self.streams.iter().filter(|(_, stream)| stream.unread.capacity() > 0);
         for (key, stream) in with_unread {
-            let (bytes, streams) = usage.entry(stream.circuit).or_default();
+            let owner = client(&mut self.circuits, stream.circuit);
+            let alone = owner.filter(|owner| owner.outgoing.is_some()).map(|_| StreamKey(key));
+            let (bytes, streams) = usage.entry((stream.circuit, alone)).or_default();
             *bytes += stream.unread.capacity();
             streams.push(StreamKey(key));
         }
         let mut usage: Vec<_> = usage.into_iter().collect();
         usage.sort_by_key(|(_, (bytes, _))| *bytes);
         while self.memory.used_bytes > self.memory_bytes_max / 100 * limits::MEMORY_LOW_PERCENT
-            && let Some((circuit, (_, streams))) = usage.pop()
+            && let Some(((circuit, alone), (_, streams))) = usage.pop()
         {
-            self.close_with(circuit, CloseCause::Memory);
+            match alone {
+                Some(stream) => self.evict_stream(stream),
+                None => self.close_with(circuit, CloseCause::Memory),
+            }
             streams.into_iter().for_each(|stream| self.discard_unread(stream, CloseCause::Memory));
         }
     }
 }
+
+/// A circuit, or one stream of an outgoing circuit.
+type MemoryUser = (CircuitKey, Option<StreamKey>);
 
 /// Returns a circuit's client; `None` if the circuit has closed or has no client.
 fn client(circuits: &mut EngineTable<Circuit>, key: CircuitKey) -> Option<&mut Client> {

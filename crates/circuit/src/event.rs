@@ -66,7 +66,7 @@ impl StreamKey {
 pub enum EngineEvent {
     /// The circuit was extended by the requested hop.
     Extended(CircuitKey),
-    /// The last relay has become an introduction point.
+    /// The last relay has become an introduction point, or a rendezvous point.
     Established(CircuitKey),
     /// The circuit has closed.
     Closed(CircuitKey, CloseCause),

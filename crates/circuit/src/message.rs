@@ -47,12 +47,22 @@ pub mod command {
     pub const EXTENDED2: u8 = 15;
     /// Asks a relay to be an introduction point.
     pub const ESTABLISH_INTRO: u8 = 32;
+    /// Asks a relay to be a rendezvous point.
+    pub const ESTABLISH_RENDEZVOUS: u8 = 33;
+    /// Asks an introduction point to pass an introduction on.
+    pub const INTRODUCE1: u8 = 34;
     /// Carries a client's introduction.
     pub const INTRODUCE2: u8 = 35;
     /// Joins the circuit with the client's circuit.
     pub const RENDEZVOUS1: u8 = 36;
+    /// Brings the service's RENDEZVOUS1 to the client.
+    pub const RENDEZVOUS2: u8 = 37;
     /// The answer to ESTABLISH_INTRO.
     pub const INTRO_ESTABLISHED: u8 = 38;
+    /// The answer to ESTABLISH_RENDEZVOUS.
+    pub const RENDEZVOUS_ESTABLISHED: u8 = 39;
+    /// The answer to INTRODUCE1.
+    pub const INTRODUCE_ACK: u8 = 40;
     /// Stops a stream's DATA.
     pub const XOFF: u8 = 43;
     /// Resumes a stream's DATA, at a given rate.

@@ -27,7 +27,7 @@ use futures::FutureExt as _;
 use futures::future::{LocalBoxFuture, maybe_done};
 use rustbalance_runtime::{self as runtime, CoreId, Driver, pinning};
 use rustbalance_tor::limits::NETWORK_RETRY_SECONDS;
-use rustbalance_tor::{OnionClient, TorStack, protocols};
+use rustbalance_tor::{TorStack, protocols};
 use rustbalance_types::clock;
 use tokio::sync::watch;
 
@@ -359,8 +359,6 @@ impl ControlCore {
             _ = &mut maintenance => {}
         }
         bootstrap.set_waiting_for(None);
-        let client = OnionClient::new(&pool, &resources.arti).map_err(|error| error.to_string())?;
-        registry.common().onion_clients.register(CoreId::CONTROL, client);
         let runner =
             ServiceRunner { components, stack: &stack, pool: &pool, drain_timeout: config.drain };
         let services = registry.for_each(|service| runner.run(service));

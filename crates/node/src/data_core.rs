@@ -33,7 +33,7 @@ use rustbalance_proxy::handoff::Handoff;
 use rustbalance_proxy::{ServiceProxy, StreamOutcome};
 use rustbalance_runtime::{self as runtime, CoreId, pinning};
 use rustbalance_tor::stack::CircuitPool;
-use rustbalance_tor::{ArtiSettings, OnionClient, StackError, TorStack};
+use rustbalance_tor::{ArtiSettings, StackError, TorStack};
 use rustbalance_types::clock;
 use rustbalance_types::stage::Stage;
 use rustbalance_types::stream::{CircuitId, EndReason, IncomingStream as _};
@@ -197,7 +197,6 @@ impl DataCore {
     fn notify_core_down(&self) {
         self.cores.group.leave(CoreId::data(self.number));
         self.listeners.handoff.set_up(usize::from(self.number), false);
-        self.registry.common().onion_clients.unregister(CoreId::data(self.number));
         self.stacks.set_owners_pool(self.number, None);
         for service in self.registry.all() {
             service.service.table.note_core_down(self.number);
@@ -312,8 +311,7 @@ impl DataCore {
     async fn run_instances(&self) -> Result<(), CoreError> {
         let stack = self.stack().await?;
         let pool = stack.circuit_pool()?;
-        let client = OnionClient::new(&pool, &self.arti)?;
-        self.registry.common().onion_clients.register(CoreId::data(self.number), client);
+        let backends = self.registry.common().onion_backends.build_circuits(self.number, &pool);
         if self.owns_stack() {
             self.stacks.set_owners_pool(self.number, Some(pool.clone()));
         }
@@ -330,6 +328,7 @@ impl DataCore {
             self.stacks.wait_until_replaced(self.stacks.number_for_core(self.number), &stack);
         tokio::select! {
             _ = futures::future::join(services, maintain_stack) => Ok(()),
+            () = runtime::when_woken(backends) => Ok(()),
             () = stack_replaced => Err(CoreError::StackEnded),
         }
     }

@@ -8,7 +8,7 @@
 //! | `frontend` | what is refused for an instance of an OnionBalance |
 //! | `counts`, `visits` | the sums of their counters, which outlast a reload |
 //! | `served`, `hostname_files` | each address's past protections; the files with addresses |
-//! | `handlers`, `onion_clients` | backends in the program; backends that are onion services |
+//! | `handlers` | backends in the program |
 //! | `test_circuits` | the circuits of a program's test |
 
 pub(crate) mod added;
@@ -17,7 +17,6 @@ pub(crate) mod counts;
 pub(crate) mod frontend;
 pub(crate) mod handlers;
 pub(crate) mod hostname_files;
-pub(crate) mod onion_clients;
 pub mod registry;
 pub(crate) mod served;
 pub(crate) mod test_circuits;

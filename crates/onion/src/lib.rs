@@ -21,10 +21,11 @@
 //! | What do the cores of a service share? | [`service`] |
 //! | How are instances added and removed, and how does one run? | [`scaling`], [`instance_task`] |
 //! | How does `rustbalance probe` visit a service? | [`probe`] |
+//! | How does a stream reach a backend that is an onion service? | `backends` |
 //!
 //! The modules are layered. In this list, each imports only modules that come after it: `probe`,
-//! `publish`, `external`, `service`, `admission`, `point_manager`, `rendezvous`, `instance_table`,
-//! `rendezvous_request`, `intro_point`, `descriptor`, `puzzle`.
+//! `backends`, `client`, `publish`, `external`, `service`, `admission`, `point_manager`,
+//! `rendezvous`, `instance_table`, `rendezvous_request`, `intro_point`, `descriptor`, `puzzle`.
 //!
 //! An in-process instance has no onion address of its own: it generates only the keys of its
 //! points, and the service's master key signs the one descriptor for all instances. [External
@@ -32,6 +33,8 @@
 //! like all others.
 
 pub mod admission;
+mod backends;
+mod client;
 pub mod config;
 pub mod defence;
 pub mod descriptor;
@@ -64,6 +67,7 @@ mod stored;
 pub use rustbalance_types::role::Role;
 
 pub use self::admission::pow::Tightening;
+pub use self::backends::OnionBackends;
 pub use self::config::ServiceSettings;
 pub use self::external::managed::{ManagedError, ManagedPoints, ManagedReader};
 pub use self::file_mask::FileMask;

@@ -1,5 +1,6 @@
 //! The limits and defaults of this crate. Const assertions check the relations between them.
 
+mod backends;
 mod client_probe;
 mod cluster;
 mod eviction;
@@ -8,6 +9,7 @@ mod remote;
 mod service;
 mod verification;
 
+pub(crate) use self::backends::*;
 pub use self::client_probe::*;
 pub use self::cluster::*;
 pub use self::eviction::*;

@@ -9,13 +9,10 @@
 //!                                     the untried points <-- first byte <-- stream <-----'
 //! ```
 //!
-//! arti's onion client reports only its last errors, and no step of a successful visit. So this
-//! module performs the steps itself, with circuits from the same pool and with arti's handshakes.
+//! Its circuits have the lowest priority under the rate limit, below those of this process's clients.
 
 mod hsdirs;
 mod instance;
-mod rendezvous;
-mod report;
 mod stream;
 pub(crate) mod take_over;
 mod target;
@@ -27,14 +24,15 @@ use futures::{FutureExt as _, StreamExt as _};
 use rand::seq::SliceRandom as _;
 use rustbalance_runtime as runtime;
 use rustbalance_tor::stack::CircuitPool;
+use rustbalance_tor::turns::Purpose;
 use rustbalance_types::clock;
+pub use rustbalance_types::probe_report::{ProbeReport, ProbeStep, ProbeStepKind};
 use rustbalance_types::secret::SecretBytes;
 use tor_netdir::{MdReceiver as _, Timeliness};
 
-use self::rendezvous::{NumberedPoint, ProbedService};
-pub use self::report::{ProbeReport, ProbeStep, ProbeStepKind};
-use self::report::{ProbeStepError, StepFailure, StepLog};
 pub use self::target::{ProbeAddress, ProbePath, ProbeTarget, ProbeTargetError};
+use crate::client::rendezvous::{DescribedService, NumberedPoint, raised_effort};
+use crate::client::steps::{StepError, StepFailure, StepLog, milliseconds, redacted_ascii};
 use crate::limits;
 use crate::puzzle::v1;
 
@@ -73,9 +71,15 @@ pub async fn run(pool: &CircuitPool, target: &ProbeTarget, options: ProbeOptions
     let fetched = hsdirs::fetch(pool, &log, target.address.onion, client_key).boxed_local().await;
     let (descriptor, keys) = match fetched {
         Ok(fetched) => fetched,
-        Err(failure) => return log.report(target, clock::since(began), Err(failure)),
+        Err(failure) => return report(&log, target, clock::since(began), Err(failure)),
     };
-    let service = ProbedService { pool, descriptor: Some(&descriptor), keys: &keys, may_compile };
+    let service = DescribedService {
+        pool,
+        purpose: Purpose::Poll,
+        descriptor: Some(&descriptor),
+        keys: &keys,
+        may_compile,
+    };
     let mut points: Vec<NumberedPoint<'_>> =
         (1..=usize::from(limits::INTRO_POINTS_MAX)).zip(descriptor.intro_points()).collect();
     points.shuffle(&mut rand::rng());
@@ -84,7 +88,7 @@ pub async fn run(pool: &CircuitPool, target: &ProbeTarget, options: ProbeOptions
         |index: usize, effort: u32| service.join(&log, points[index], effort).boxed_local();
     let (joined, attempts) = try_points(&log, points.len(), effort, attempt).await;
     let outcome = match joined {
-        Ok(tunnel) => stream::request(&log, &tunnel, target).boxed_local().await,
+        Ok(circuit) => stream::request(&log, &circuit, target).boxed_local().await,
         Err(failure) => Err(failure),
     };
     let time_to_outcome = clock::since(began);
@@ -95,15 +99,35 @@ pub async fn run(pool: &CircuitPool, target: &ProbeTarget, options: ProbeOptions
         let check = |point| check_point(&service, &log, point).boxed_local();
         untried.for_each_concurrent(limits::CLIENT_PROBE_POINTS_AT_ONCE_MAX, check).await;
     }
-    log.report(target, time_to_outcome, outcome)
+    report(&log, target, time_to_outcome, outcome)
 }
 
 /// Returns the report of a probe that could not get a Tor directory. `cause` says why.
 pub fn without_directory(target: &ProbeTarget, began: Instant, cause: String) -> ProbeReport {
     let log = StepLog::new(began, target.time_limit());
-    let failed = Err(ProbeStepError::Failed(cause));
+    let failed = Err(StepError::Failed(cause));
     let outcome = log.note(ProbeStepKind::Directory, None, began, failed);
-    log.report(target, clock::since(began), outcome)
+    report(&log, target, clock::since(began), outcome)
+}
+
+/// Moves the steps of `log` into a report. A successful `outcome` has the HTTP status, if there is
+/// one. `docs/reference/probe.md` describes the fields.
+fn report(
+    log: &StepLog,
+    target: &ProbeTarget,
+    time: Duration,
+    outcome: Result<Option<u16>, StepFailure>,
+) -> ProbeReport {
+    let failure = outcome.as_ref().err();
+    ProbeReport {
+        address: target.address.to_string(),
+        served: failure.is_none(),
+        time_ms: milliseconds(time),
+        failed_step: failure.map(|failure| failure.step),
+        cause: failure.map(|failure| redacted_ascii(&failure.error.to_string())),
+        http_status: outcome.as_ref().ok().copied().flatten(),
+        steps: log.take_steps(),
+    }
 }
 
 /// Tries the introduction points in turn, until an attempt succeeds. `attempt` gets the index of a
@@ -127,11 +151,8 @@ async fn try_points<T, F: Future<Output = Result<T, StepFailure>>>(
             Ok(joined) => return (Ok(joined), attempts),
             Err(failure) => failure,
         };
-        // The introduction has reached the service, which may have preferred clients with a higher
-        // effort. So double the effort.
         if failure.step == ProbeStepKind::Rendezvous {
-            let least = limits::CLIENT_PROBE_RETRY_EFFORT_MIN;
-            effort = effort.map(|last| (2 * last).clamp(least, limits::CLIENT_PROBE_EFFORT_MAX));
+            effort = effort.map(raised_effort);
         }
         let failure = match furthest.take() {
             Some(earlier) if earlier.step >= failure.step => earlier,
@@ -146,16 +167,16 @@ async fn try_points<T, F: Future<Output = Result<T, StepFailure>>>(
 
 /// Checks that a point leads to a rendezvous, without opening a stream. Records all steps of that
 /// check as one step in `log`.
-async fn check_point(service: &ProbedService<'_>, log: &StepLog, point: NumberedPoint<'_>) {
+async fn check_point(service: &DescribedService<'_>, log: &StepLog, point: NumberedPoint<'_>) {
     if log.is_over() {
         return;
     }
     let began = clock::now();
     let unreported = log.with_same_deadline();
     let result = match service.join(&unreported, point, 0).boxed_local().await {
-        Ok(_tunnel) => Ok(((), "leads to a rendezvous".to_owned())),
+        Ok(_circuit) => Ok(((), "leads to a rendezvous".to_owned())),
         Err(failure) if failure.step == ProbeStepKind::IntroductionPoint => Err(failure.error),
-        Err(failure) => Err(ProbeStepError::Failed(format!("{}: {}", failure.step, failure.error))),
+        Err(failure) => Err(StepError::Failed(format!("{}: {}", failure.step, failure.error))),
     };
     // The result of the probe does not depend on this point.
     let _ = log.note(ProbeStepKind::IntroductionPoint, Some(point.0), began, result);
@@ -169,7 +190,7 @@ mod tests {
     use rustbalance_types::clock;
 
     use super::ProbeStepKind::{IntroductionPoint, Rendezvous, RendezvousPoint};
-    use super::{ProbeStepError, ProbeStepKind, StepFailure, StepLog, try_points};
+    use super::{ProbeStepKind, StepError, StepFailure, StepLog, try_points};
 
     /// Lets the attempts fail at these steps, and the next one succeed. Returns the step that is
     /// blamed, and the point and the effort of each attempt.
@@ -184,7 +205,7 @@ mod tests {
         let attempt = |point: usize, effort: u32| {
             let step = failures.get(calls.borrow().len()).copied();
             calls.borrow_mut().push((point, effort));
-            let failure = step.map(|step| StepFailure { step, error: ProbeStepError::NoAnswer });
+            let failure = step.map(|step| StepFailure { step, error: StepError::NoAnswer });
             std::future::ready(failure.map_or(Ok(()), Err))
         };
         let (result, count) =

@@ -110,6 +110,12 @@ impl Drop for BackendSlot {
 }
 
 impl BackendSlot {
+    /// Whether the connection takes a round trip through Tor, and will most likely open. The client
+    /// is then accepted first, so that its request comes during that round trip.
+    pub(crate) fn accepts_client_first(&self) -> bool {
+        self.endpoint.path.has_circuit() && self.endpoint.is_up()
+    }
+
     /// Connect to the backend within `timeout`, for a stream of `circuit` to the virtual `port`.
     /// `kind` is the kind of socket that the stream needs.
     pub(crate) async fn connect(
@@ -309,13 +315,7 @@ impl Backend {
     /// once a minute.
     pub(crate) fn report_failure(&self, error: &ConnectError) {
         self.failed_total.fetch_add(1, Ordering::Relaxed);
-        let text = match (&self.address, error) {
-            // arti's text may name the service and relays.
-            (BackendAddress::Onion { .. }, ConnectError::Refused(_)) => {
-                "refused: no stream through Tor; the log has the cause at debug level".to_owned()
-            }
-            _ => error.to_string(),
-        };
+        let text = error.to_string();
         if let Some(more) = self.warnings.allow_at(time::cached_now()) {
             let backend = self.address.in_log();
             tracing::warn!(backend, "cannot connect to the backend: {text}{more}");

@@ -89,6 +89,9 @@ pub struct BackendConfig {
     /// Whether the port's health check leaves this backend out.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub skips_check: bool,
+    /// For a private onion service: the file with the key of an authorized client.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub client_key: Option<PathBuf>,
 }
 
 impl From<BackendAddress> for BackendConfig {
@@ -100,6 +103,7 @@ impl From<BackendAddress> for BackendConfig {
             connections_max: None,
             lane: Verdict::Normal,
             skips_check: false,
+            client_key: None,
         }
     }
 }
@@ -218,13 +222,17 @@ impl PortTarget {
         PortTarget::Backends(addresses.into_iter().map(BackendConfig::from).collect())
     }
 
+    /// Returns the backends.
+    pub fn configs(&self) -> &[BackendConfig] {
+        match self {
+            PortTarget::Backends(backends) => backends,
+            PortTarget::Hello => &[],
+        }
+    }
+
     /// Returns the address of each backend.
     pub fn addresses(&self) -> impl Iterator<Item = &BackendAddress> {
-        let backends = match self {
-            PortTarget::Backends(backends) => backends.as_slice(),
-            PortTarget::Hello => &[],
-        };
-        backends.iter().map(|backend| &backend.address)
+        self.configs().iter().map(|backend| &backend.address)
     }
 }
 

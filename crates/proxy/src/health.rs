@@ -259,10 +259,8 @@ impl WatchedEndpoint<'_> {
                 checks.last_result = Some(text);
             });
         } else if let Err(error) = &result
-            && !has_onion_backend(&self.port.config.target)
             && !backend.is_unused_address(&self.endpoint)
         {
-            // The error of an onion backend may name the service and relays.
             backend.activity.note_error(error.to_string());
         }
         if result.is_ok() && !self.endpoint.verdict().is_down() {

@@ -72,6 +72,7 @@ mod select;
 mod settings;
 pub mod status;
 mod stream;
+mod waiting_client;
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -89,10 +90,10 @@ use tokio::sync::watch;
 use self::activity::{ServiceAnswers, StreamWatch};
 pub use self::backend::BackendAvailability;
 use self::backend::{Backend, BackendSlot, ConnectError};
-use self::config::{BackendAddress, CircuitLimits, OverLimit, PortConfig, PortTarget, Verdict};
+use self::config::{BackendConfig, CircuitLimits, OverLimit, PortConfig, PortTarget, Verdict};
 use self::ending::Cut;
 pub use self::ending::StreamOutcome;
-use self::gate::{GateRefusal, Gates, StreamPermit};
+use self::gate::{Gates, StreamPermit};
 use self::idle::IdleTimeouts;
 pub use self::idle_limit::IdleLimit;
 pub use self::listener::handoff;
@@ -102,6 +103,7 @@ use self::queue::{QueueEntry, QueueLane};
 use self::reach::{Reach, SocketKind};
 pub use self::settings::ProxySettings;
 use self::status::BackendCommand;
+use self::waiting_client::{WaitingClient, refuse_or_close};
 use crate::buffers::Buffer;
 
 /// The proxy of one service: its ports, their backends, and the limits of its circuits.
@@ -158,9 +160,9 @@ impl ServiceProxy {
     fn build_port(&self, config: PortConfig, current: &[Port]) -> Port {
         let old_ports: Vec<&Port> = current.iter().filter(|old| old.overlaps(&config)).collect();
         let queue = old_ports.first().map_or_else(Arc::default, |old| Arc::clone(&old.queue));
-        Port::new(config, queue, |address: &BackendAddress| {
+        Port::new(config, queue, |BackendConfig { address, client_key, .. }| {
             let mut old_backends = old_ports.iter().flat_map(|old| &old.backends);
-            match old_backends.find(|old| old.backend.address == *address) {
+            let backend = match old_backends.find(|old| old.backend.address == *address) {
                 Some(old) => Arc::clone(&old.backend),
                 None => Arc::new(Backend::new(
                     address.clone(),
@@ -168,7 +170,9 @@ impl ServiceProxy {
                     self.isolation,
                     &self.answers,
                 )),
-            }
+            };
+            backend.endpoints().iter().for_each(|of| of.path.set_client_key(client_key.as_deref()));
+            backend
         })
     }
 
@@ -272,8 +276,8 @@ impl ServiceProxy {
     /// Serve one stream to its end, on the calling core, and return how it ended.
     ///
     /// Backends are tried one after another until one accepts, for
-    /// [`limits::BACKEND_ATTEMPTS_SECONDS_MAX`] at most; only then is the stream accepted. The
-    /// crate's documentation says which END a client gets otherwise.
+    /// [`limits::BACKEND_ATTEMPTS_SECONDS_MAX`] at most; only then is the stream accepted, unless it
+    /// goes to an onion service that answers. The crate's documentation says which END a client gets otherwise.
     pub async fn serve(
         self: Arc<ServiceProxy>,
         incoming: impl IncomingStream,
@@ -340,6 +344,8 @@ impl ServiceProxy {
     ) -> Result<ConnectedStream<I::Stream>, StreamOutcome> {
         let circuit = incoming.circuit_id();
         let virtual_port = incoming.virtual_port();
+        let party = incoming.party();
+        let mut client = WaitingClient::Begun(incoming);
         let deadline =
             time::cached_now() + Duration::from_secs(limits::BACKEND_ATTEMPTS_SECONDS_MAX);
         let mut reason = EndReason::ConnectRefused;
@@ -348,10 +354,10 @@ impl ServiceProxy {
         let mut queued_at = None;
         loop {
             let Some(port) = ports.iter().find(|port| port.serves(virtual_port)) else {
-                return Err(refuse(incoming, EndReason::ConnectRefused, counters).await);
+                return Err(client.refuse(EndReason::ConnectRefused, counters).await);
             };
             let time_left = deadline.saturating_duration_since(time::cached_now());
-            let lane = self.queue_lane(port, &incoming, &mut permit);
+            let lane = self.queue_lane(port, circuit, party, &mut permit);
             stream.lane = lane;
             // If the circuit's verdict or greed has changed, the stream leaves its old lane.
             waiting = waiting.filter(|entry| entry.is_in_lane(lane));
@@ -363,17 +369,16 @@ impl ServiceProxy {
                 Choice::Slot(slot) if !time_left.is_zero() => slot,
                 Choice::Slot(..) | Choice::None => {
                     port.report_unresolved(lane.verdict);
-                    return Err(refuse(incoming, reason, counters).await);
+                    return Err(client.refuse(reason, counters).await);
                 }
                 Choice::Full => {
                     let PortConfig { queue_max, queue_timeout, .. } = port.config;
                     let now = time::cached_now();
                     let timeout = queue_timeout.saturating_sub(now - *queued_at.get_or_insert(now));
-                    let party = incoming.party();
                     waiting = waiting.or_else(|| port.queue.enter(party, lane, queue_max, timeout));
                     let yields_turn = lane.is_greedy || !stream.tried.is_empty();
                     if !wait_for_turn(waiting.as_mut(), yields_turn, &mut permit).await {
-                        return Err(refuse(incoming, EndReason::ResourceLimit, counters).await);
+                        return Err(client.refuse(EndReason::ResourceLimit, counters).await);
                     }
                     // Forget which backends refused this stream: by now they are in back-off or
                     // have recovered. A stream that kept skipping them would block the queue.
@@ -384,6 +389,9 @@ impl ServiceProxy {
             };
             permit.set_has_slot(port.has_reserve);
             waiting = None;
+            if slot.accepts_client_first() {
+                client = WaitingClient::Accepted(client.accept().await?);
+            }
             let timeout = port.config.connect_timeout.min(time_left);
             let backend = match slot.connect(kind, timeout, circuit, virtual_port).await {
                 Ok(connection) => connection,
@@ -399,7 +407,7 @@ impl ServiceProxy {
             let preface = preface.as_deref().map(Buffer::from_bytes);
             let timeouts = port.timeouts();
             drop(ports);
-            let Ok(client) = incoming.accept().await else { return Err(StreamOutcome::ClientGone) };
+            let client = client.accept().await?;
             let watch = StreamWatch::new(&slot.backend.activity);
             let guards = (slot, counters.open_stream());
             let meter = Meter { counters: Arc::clone(counters), permit, watch };
@@ -412,14 +420,13 @@ impl ServiceProxy {
     fn queue_lane(
         &self,
         port: &Port,
-        incoming: &impl IncomingStream,
+        circuit: CircuitId,
+        party: Party,
         permit: &mut StreamPermit,
     ) -> QueueLane {
-        let circuit = incoming.circuit_id();
         let verdict = self.gates.verdict(circuit);
-        let is_counted = port.has_reserve
-            && verdict != Verdict::Preferred
-            && incoming.party() == Party::Circuit(circuit);
+        let is_counted =
+            port.has_reserve && verdict != Verdict::Preferred && party == Party::Circuit(circuit);
         if is_counted {
             self.gates.attach(permit, circuit);
         }
@@ -476,34 +483,6 @@ fn end_reason_for(error: &ConnectError) -> EndReason {
         ConnectError::Exhausted(_) => EndReason::ResourceLimit,
         ConnectError::Refused(_) => EndReason::ConnectRefused,
     }
-}
-
-/// End the stream, or close its circuit, because the circuit has exceeded a limit, is banned, or
-/// asks for a port that is not served.
-async fn refuse_or_close(
-    incoming: impl IncomingStream,
-    refusal: GateRefusal,
-    reason: EndReason,
-    counters: &InstanceCounters,
-) -> StreamOutcome {
-    if !refusal.closes_circuit {
-        return refuse(incoming, reason, counters).await;
-    }
-    counters.note_stream_refused();
-    incoming.close_circuit();
-    StreamOutcome::Refused(reason)
-}
-
-/// End a stream that was not accepted.
-async fn refuse(
-    incoming: impl IncomingStream,
-    reason: EndReason,
-    counters: &InstanceCounters,
-) -> StreamOutcome {
-    counters.note_stream_refused();
-    // An error means that the circuit has closed, which has ended the stream too.
-    let _ = incoming.reject(reason).await;
-    StreamOutcome::Refused(reason)
 }
 
 #[cfg(test)]

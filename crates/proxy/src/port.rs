@@ -23,7 +23,7 @@ use rustbalance_types::stream::CircuitId;
 
 use crate::backend::{Backend, BackendAvailability, BackendSlot, ConnectError};
 use crate::check_record::CheckRecord;
-use crate::config::{BackendAddress, BackendConfig, Balance, PortConfig, PortTarget, Verdict};
+use crate::config::{BackendAddress, BackendConfig, Balance, PortConfig, Verdict};
 use crate::endpoint::{CheckRule, Endpoint, Preference};
 use crate::idle::IdleTimeouts;
 use crate::limits::{BACKEND_RESERVE_DIVISOR, BACKENDS_PER_PORT_MAX};
@@ -114,18 +114,15 @@ pub(crate) enum Choice {
 }
 
 impl Port {
-    /// Creates a port; `backend` returns the shared state of the backend at an address.
+    /// Creates a port; `backend` returns the shared state of a configured backend.
     pub(crate) fn new(
         config: PortConfig,
         queue: Arc<Queue>,
-        backend: impl Fn(&BackendAddress) -> Arc<Backend>,
+        backend: impl Fn(&BackendConfig) -> Arc<Backend>,
     ) -> Port {
-        let configs: &[BackendConfig] = match &config.target {
-            PortTarget::Backends(backends) => backends,
-            PortTarget::Hello => &[],
-        };
+        let configs = config.target.configs();
         let port_backend = |entry: &BackendConfig| PortBackend {
-            backend: backend(&entry.address),
+            backend: backend(entry),
             config: entry.clone(),
             check_rule: match config.check.as_ref().filter(|_| !entry.skips_check) {
                 None => CheckRule::None,

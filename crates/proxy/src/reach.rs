@@ -3,12 +3,14 @@
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use rustbalance_runtime::kernel_socket::KernelSocket;
 use rustbalance_runtime::{self as runtime, net};
-use rustbalance_types::stream::{Apart, CircuitId, OpenOnion};
+use rustbalance_types::stream::{Apart, CircuitId, OnionTarget, OpenOnion};
+use rustbalance_types::sync::RwLock;
 use socket2::{SockAddr, Socket, Type};
 
 use crate::config::BackendAddress;
@@ -68,20 +70,18 @@ pub(crate) enum BackendPath {
 /// The address of another onion service, and the means to connect to it.
 #[derive(Debug)]
 pub(crate) struct OnionPath {
-    /// `<56 characters>.onion`.
-    host: String,
+    /// A reload may change its `client_key`.
+    target: RwLock<Arc<OnionTarget>>,
     port: u16,
     /// Opens the streams; with `None`, every connection fails.
     opener: Option<Arc<dyn OpenOnion>>,
-    /// The stream isolation token: only streams with the same token share a circuit.
-    isolation: Apart,
 }
 
 impl OnionPath {
     async fn open(&self) -> io::Result<net::Stream> {
         let Some(opener) = &self.opener else { return Err(io::ErrorKind::Unsupported.into()) };
-        let opened = opener.open_onion(&self.host, self.port, self.isolation).await?;
-        Ok(net::Stream::Onion(opened))
+        let target = Arc::clone(&self.target.read());
+        Ok(net::Stream::Onion(opener.open_onion(&target, self.port).await?))
     }
 }
 
@@ -112,13 +112,31 @@ impl BackendPath {
             }
             BackendAddress::Handler(name) => BackendPath::Handler(reach.handlers.get(name)),
             BackendAddress::Onion { host, port } => BackendPath::Onion(OnionPath {
-                host: host.clone(),
+                target: RwLock::new(Arc::new(OnionTarget {
+                    host: host.clone(),
+                    client_key: None,
+                    isolation,
+                })),
                 port: *port,
                 opener: reach.onions.clone(),
-                isolation,
             }),
             BackendAddress::Name { .. } => return None,
         })
+    }
+
+    /// Sets the file with the key for a private onion service. Other backends have none.
+    pub(crate) fn set_client_key(&self, file: Option<&Path>) {
+        if let BackendPath::Onion(onion) = self {
+            Arc::make_mut(&mut onion.target.write()).client_key = file.map(Path::to_owned);
+        }
+    }
+
+    /// Whether this is an onion service to which the calling core has a circuit that answers.
+    pub(crate) fn has_circuit(&self) -> bool {
+        let BackendPath::Onion(OnionPath { opener: Some(opener), target, .. }) = self else {
+            return false;
+        };
+        opener.has_circuit(&target.read())
     }
 
     /// Connect for a stream of this circuit to this port; there is no time limit.

@@ -3,8 +3,8 @@
 //!
 //! * [`CircuitPool::build_point_circuit`] builds the circuit of an introduction point. Once the
 //!   point is established, the circuit passes each INTRODUCE2 to the caller.
-//! * [`CircuitPool::introduce`] sends INTRODUCE1 to an introduction point of another instance of
-//!   the service, to check that the point still exists.
+//! * [`CircuitPool::introduce`] sends INTRODUCE1 to an introduction point, as a client does.
+//! * [`CircuitPool::establish_rendezvous`] builds a client's circuit to another onion service.
 //! * [`CircuitPool::build_closing_circuit`] builds the circuit that closes another node's point.
 //! * [`CircuitPool::ask_hsdir`] sends one request to an HSDir.
 //!
@@ -13,8 +13,9 @@
 //! `rustbalance_onion::rendezvous`, mostly on RustBalance's own circuit [`crate::engine`].
 
 mod directory;
+mod introduce;
+mod outgoing;
 mod point;
-mod probe;
 
 use std::sync::Arc;
 
@@ -22,8 +23,10 @@ pub use rustbalance_circuit::handshake::padded_answer;
 use tor_netdir::{NetDir, Timeliness, VerbatimCircTargetDecodeError};
 
 pub use self::directory::{DirCircuit, RequestError};
+pub use self::outgoing::{BeginError, OutgoingCircuit, WaitingCircuit};
 pub use self::point::closing::ClosingCircuit;
 pub use self::point::{BuiltPointCircuit, PointCircuit};
+use crate::engine::NativeError;
 pub use crate::engine::point_paths::{PathSlot, PointPaths};
 use crate::load::CircuitLaunchError;
 use crate::stack::CircuitPool;
@@ -43,6 +46,12 @@ pub enum CircuitError {
     /// The circuit could not be built.
     #[error("cannot build the circuit: {0}")]
     Launch(#[source] Box<CircuitLaunchError>),
+    /// A client's circuit could not be built on the native engine.
+    #[error("cannot build the circuit: {0}")]
+    Native(#[from] NativeError),
+    /// A service's RENDEZVOUS2 does not prove its key.
+    #[error("the service's handshake is wrong")]
+    Handshake,
     /// The circuit was built and then failed.
     #[error("cannot {action}: {error}")]
     Failed {

@@ -4,7 +4,6 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Instant;
 
 use rustbalance_link::CoreRuntime;
@@ -42,8 +41,6 @@ pub struct CircuitPool {
     /// The wrapper around the directory that the pool's background tasks get. The tasks end when it
     /// is dropped.
     pub(crate) _task_directory: Arc<dyn NetDirProvider>,
-    /// Whether arti's pool is needed. If not, it builds no circuits in advance.
-    pub(crate) is_used: Arc<AtomicBool>,
 }
 
 impl CircuitPool {

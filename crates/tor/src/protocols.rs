@@ -48,12 +48,13 @@ impl fmt::Display for MissingProtocols {
     }
 }
 
-/// Returns the subprotocols that arti's crates support, combined as in arti-client.
+/// Returns the subprotocols that arti's crates support, and those of onion services.
 fn supported() -> Protocols {
+    use tor_protover::named::{HSDIR_V3, HSINTRO_RATELIM, HSINTRO_V3, HSREND_V3};
     tor_proto::supported_client_protocols()
         .union(&tor_netdoc::supported_protocols())
         .union(&tor_dirmgr::supported_client_protocols())
-        .union(&tor_hsclient::supported_hsclient_protocols())
+        .union(&Protocols::from_iter([HSDIR_V3, HSINTRO_RATELIM, HSINTRO_V3, HSREND_V3]))
 }
 
 /// Returns the required or recommended subprotocols that this program lacks. Returns `None` if it

@@ -22,7 +22,7 @@ mod managers;
 pub mod native;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -283,10 +283,8 @@ impl TorStack {
         let guards = Arc::clone(&self.managers.guards);
         let is_data_core = runtime::current_core().is_some_and(|core| core.data_index().is_some());
         let planner = self.paths.clone().map(PathPlanner::new).map(Arc::new);
-        // A core that chooses its paths itself needs circuits in advance only once it connects to
-        // another onion service.
-        let is_used = Arc::new(AtomicBool::new(planner.is_none()));
-        let task_directory = self.pool_task_directory(Arc::clone(&is_used));
+        // A core that chooses its paths itself needs none of arti's circuits in advance.
+        let task_directory = self.pool_task_directory(planner.is_none());
         let (tasks, futures) = without_spawning(|| {
             pool.launch_background_tasks(&CoreRuntime, &task_directory)
                 .map_err(cannot("start a circuit pool's tasks"))
@@ -309,18 +307,15 @@ impl TorStack {
             relay_queues: Arc::clone(&self.relay_queues),
             _tasks: tasks,
             _task_directory: task_directory,
-            is_used,
         })
     }
 
     /// Returns the directory for a pool's background tasks, which build circuits in advance. It is
     /// hidden while the pool is not used, and while no link to a primary guard is open: each pool
     /// would then dial a different guard.
-    fn pool_task_directory(&self, is_used: Arc<AtomicBool>) -> Arc<dyn NetDirProvider> {
+    fn pool_task_directory(&self, is_used: bool) -> Arc<dyn NetDirProvider> {
         let guards = Arc::clone(&self.managers.guards);
-        gated(self.directory(), move || {
-            is_used.load(Ordering::Relaxed) && guards.has_primary_link()
-        })
+        gated(self.directory(), move || is_used && guards.has_primary_link())
     }
 
     /// Limit this stack to `share` of the guards' rate limit on circuits, and stop arti from

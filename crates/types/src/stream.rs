@@ -2,11 +2,12 @@
 //! client's circuit.
 //!
 //! `rustbalance_onion` implements the traits for a client's stream, `rustbalance_proxy` uses them,
-//! and `rustbalance_components` connects the two crates, which do not know each other. Clients can
+//! and `rustbalance_node` connects the two crates, which do not know each other. Clients can
 //! also come through a *listener*: a socket on which another program, such as C tor, brings them.
 
 use std::io;
 use std::net::Ipv6Addr;
+use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
@@ -215,7 +216,7 @@ impl<T: tokio::io::AsyncRead + std::fmt::Debug + Send + Unpin> OnionRead for T {
 pub trait OnionWrite: tokio::io::AsyncWrite + std::fmt::Debug + Send + Unpin {}
 impl<T: tokio::io::AsyncWrite + std::fmt::Debug + Send + Unpin> OnionWrite for T {}
 
-/// An open stream to another onion service, on the core that opened it.
+/// An open stream to another onion service.
 #[derive(Debug)]
 pub struct OnionStream {
     /// The reading side.
@@ -224,19 +225,33 @@ pub struct OnionStream {
     pub write: Box<dyn OnionWrite>,
 }
 
-/// Opens streams to other onion services: `rustbalance_components` implements it for the proxy.
+/// Another onion service, as a backend. Only streams with equal targets share a circuit.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct OnionTarget {
+    /// `<56 characters>.onion`.
+    pub host: String,
+    /// The file with the key of an authorized client, if the service is private.
+    pub client_key: Option<PathBuf>,
+    /// The same for all backends of one of our services.
+    pub isolation: Apart,
+}
+
+/// Opens streams to other onion services: `rustbalance_onion` implements it for the proxy.
 #[async_trait]
 pub trait OpenOnion: std::fmt::Debug + Send + Sync {
-    /// Open a stream to this port of `<56 characters>.onion`, on the calling core. There is no time
-    /// limit. It shares its circuit only with streams of the same core and the same `isolation`.
+    /// Open a stream to this port of `target`. There is no time limit. A data core uses its own
+    /// circuits, and any other thread those of the core that had the last visitor.
     ///
     /// # Errors
     /// When the Tor client is not ready yet, or the service cannot be reached or refuses the
-    /// stream.
-    async fn open_onion(&self, host: &str, port: u16, isolation: Apart) -> io::Result<OnionStream>;
+    /// stream. The text names neither the service nor a relay.
+    async fn open_onion(&self, target: &OnionTarget, port: u16) -> io::Result<OnionStream>;
 
-    /// Wait until the Tor client is ready on the calling core. Before that, a failure of
-    /// `open_onion` does not mean that the other service is down.
+    /// Whether the calling core has a circuit to `target` that answers.
+    fn has_circuit(&self, target: &OnionTarget) -> bool;
+
+    /// Wait until the Tor client is ready. Before that, a failure of `open_onion` does not mean
+    /// that the other service is down.
     async fn ready(&self) {}
 }
 

@@ -50,6 +50,13 @@ impl VirtualHop {
         };
         Self { backend, forward: direction(0), backward: direction(32) }
     }
+
+    /// Creates the client's side of such a hop, which sends with the forward keys.
+    pub fn of_client(backend: CipherBackend, keys: &[u8; 128]) -> Self {
+        let mut hop = Self::new(backend, keys);
+        std::mem::swap(&mut hop.forward, &mut hop.backward);
+        hop
+    }
 }
 
 /// Fills in the field `digest` of each run's cells, and encrypts them. `tags[i]` becomes the tag of

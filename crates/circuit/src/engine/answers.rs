@@ -1,6 +1,6 @@
 //! Handles the cells that relays send on a circuit that is not joined with a client. These are
-//! replies to handshakes, and the messages of an introduction point. Any other cell ends the
-//! circuit.
+//! replies to handshakes, and the messages of an introduction or rendezvous point. Any other cell
+//! ends the circuit.
 
 use super::NativeEngine;
 use crate::cell::{self, BODY_AT, COMMAND_AT, Cell};
@@ -50,7 +50,7 @@ impl NativeEngine {
             last.decrypt(std::slice::from_mut(cell)).ok_or(CloseCause::Digest)?;
             match relay_message(cell, last.is_cgo()) {
                 Some(Message { command: command::INTRODUCE2, stream: 0, data }) => {
-                    self.introductions.push_back((key, data.to_vec()));
+                    self.relay_messages.push_back((key, data.to_vec()));
                 }
                 unexpected => return Err(close_cause_for(unexpected)),
             }
@@ -72,7 +72,6 @@ impl NativeEngine {
             (cell::command::RELAY, 1..) => message_of_last_relay(circuit, cell)?,
             _ => return Err(CloseCause::Unexpected),
         };
-        // `circuit.point` is set once the last relay was asked to be an introduction point.
         match (message.command, circuit.pending_handshake.take(), circuit.point) {
             (command::EXTENDED2, Some(PendingHandshake::Sent(handshake, sendme_inc)), _) => {
                 let data = message::length_prefixed(message.data).ok_or(CloseCause::Handshake)?;
@@ -82,6 +81,15 @@ impl NativeEngine {
             (command::INTRO_ESTABLISHED, _, Some(PointState::Requested)) => {
                 circuit.point = Some(PointState::Established);
                 self.events.push_back(EngineEvent::Established(key));
+            }
+            (command::RENDEZVOUS_ESTABLISHED, _, Some(PointState::RendezvousRequested)) => {
+                circuit.point = Some(PointState::RendezvousEstablished);
+                self.events.push_back(EngineEvent::Established(key));
+            }
+            (command::RENDEZVOUS2, _, Some(PointState::RendezvousEstablished))
+            | (command::INTRODUCE_ACK, _, Some(PointState::Introduced)) => {
+                circuit.point = None;
+                self.relay_messages.push_back((key, message.data.to_vec()));
             }
             _ => return Err(close_cause_for(Some(message))),
         }

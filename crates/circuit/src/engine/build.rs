@@ -132,7 +132,7 @@ impl NativeEngine {
     }
 
     /// Returns a circuit that is neither being extended nor in use.
-    fn unused_circuit(&mut self, key: CircuitKey) -> Result<&mut Circuit, BuildError> {
+    pub(super) fn unused_circuit(&mut self, key: CircuitKey) -> Result<&mut Circuit, BuildError> {
         let circuit = self.circuits.get_mut(key.0).ok_or(BuildError::Closed)?;
         let is_busy = circuit.pending_handshake.is_some()
             || circuit.client.is_some()
@@ -141,7 +141,7 @@ impl NativeEngine {
     }
 
     /// Send a message to the last relay of a circuit that is neither being extended nor in use.
-    fn send_to_last_relay(
+    pub(super) fn send_to_last_relay(
         &mut self,
         key: CircuitKey,
         command: u8,

@@ -137,6 +137,7 @@ impl NativeEngine {
             return Err(CloseCause::Queue);
         }
         let message = Message::of_tor1(cell).ok_or(CloseCause::Unexpected)?;
+        let is_outgoing = client.outgoing.is_some();
         match (message.command, message.stream, message.data) {
             // A circuit's SENDME must have version 1, which carries a tag.
             (command::SENDME, 0, [1, rest @ ..]) => {
@@ -149,13 +150,19 @@ impl NativeEngine {
                 return client.window.acknowledge(tag, is_blocked, now);
             }
             (command::SENDME, 0, _) => return Err(CloseCause::Sendme),
-            (command::BEGIN, 1.., _) => return self.handle_begin(key, &message, now),
+            (command::BEGIN, 1.., _) if !is_outgoing => {
+                return self.handle_begin(key, &message, now);
+            }
+            (command::CONNECTED, 1.., _) if is_outgoing => {}
             (command::DATA, 1.., [_, ..]) => {
                 client.window.note_received(tag)?;
                 client.queue_sendmes(&mut self.memory);
             }
             (command::END | command::SENDME | command::XON | command::XOFF, 1.., _) => {}
             _ => return Err(CloseCause::Unexpected),
+        }
+        if is_outgoing {
+            return self.handle_service_message(key, &message, now);
         }
         // `slots` holds the state of each stream ID. A half-closed stream is one that we have
         // ended. For a while the client's messages for it are checked against flow control, and
@@ -214,7 +221,7 @@ impl NativeEngine {
     }
 
     /// Give an open stream its DATA, END, SENDME, XON or XOFF.
-    fn deliver_to_stream(
+    pub(super) fn deliver_to_stream(
         &mut self,
         key: StreamKey,
         message: &Message<'_>,

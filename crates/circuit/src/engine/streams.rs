@@ -215,6 +215,9 @@ impl NativeEngine {
         let Some(client) = client(&mut self.circuits, stream.circuit) else { return };
         let end = Message { command: command::END, stream: stream.id, data: &[reason] };
         client.queue_message(&end, &mut self.memory);
+        if client.outgoing.is_some() {
+            return client.remove_slot(stream.id, &mut self.memory);
+        }
         let until = now + Duration::from_secs(limits::HALF_CLOSED_SECONDS);
         let flow = stream.flow.ended(client.window.congestion_control());
         client.set_slot(stream.id, Slot::HalfClosed { until, flow }, &mut self.memory, now);

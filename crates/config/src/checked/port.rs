@@ -128,7 +128,7 @@ fn warn_of_names_and_onions(target: &PortTarget, place: &At<()>, checker: &mut C
         // The warning omits the onion address, because warnings are logged.
         checker.warnings.push(format!(
             "{}.backends: another onion service: each stream goes through Tor a second time, and \
-             all clients of this service share one circuit to it on each core",
+             its operator can make this process build circuits",
             place.key
         ));
     }
@@ -193,6 +193,11 @@ fn check_backend(
     };
     let address = checker.address(entry, allowed_hosts)?;
     let connections_max = raw.connections_max.as_ref();
+    if let Some(key) = &raw.client_key
+        && !matches!(address, BackendAddress::Onion { .. })
+    {
+        checker.problems.push(key.problem("the backend is no onion service", "remove the key"));
+    }
     Some(BackendConfig {
         address,
         weight: checker.within(raw.weight(), 1..=BACKEND_WEIGHT_MAX),
@@ -201,6 +206,7 @@ fn check_backend(
             .map(|entry| checker.number(Some(entry), 1..=BACKEND_CONNECTIONS_MAX, 1)),
         lane: check_choice(&raw.lane().at, &LANES, checker).unwrap_or_default(),
         skips_check: !raw.check().value(),
+        client_key: raw.client_key.as_ref().map(|entry| checker.path(entry)),
     })
 }
 

@@ -161,6 +161,11 @@ table! {
             Verdict::Normal => Shown::Nothing,
             lane => Shown::from(word(&LANES, &lane)),
         };
+
+        /// A file `.auth_private`, protected like a key file, if the backend is an onion service
+        /// with authorized clients.
+        client_key: Text = unset("none", "\"backend.auth_private\""), Reload,
+            |backend| Shown::if_some(backend.client_key.as_deref());
     }
 }
 

@@ -348,7 +348,7 @@ fn make_registry(
         instances: Arc::clone(instances),
         overload: Arc::default(),
         handlers,
-        onion_clients: Arc::default(),
+        onion_backends: Arc::default(),
         is_single_onion: resources.arti.is_single_onion(),
     };
     if common.is_single_onion {

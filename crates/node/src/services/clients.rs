@@ -18,8 +18,8 @@ use crate::run_command::ChangeKind;
 use crate::services::registry::ServiceRegistry;
 
 /// Checks the files of a service's client authorization: the directory of authorized clients, the
-/// stored list of clients (`ClientList`), and the private keys for remote instances. Returns an
-/// error message for each file that cannot be used.
+/// stored list of clients (`ClientList`), and the private keys for remote instances and onion
+/// backends. Returns an error message for each file that cannot be used.
 pub(crate) fn problems(config: &FullConfig, service: &ServiceConfig) -> Vec<String> {
     let settings = &service.settings;
     let mut problems = Vec::from_iter(directory_problem(service));
@@ -31,6 +31,8 @@ pub(crate) fn problems(config: &FullConfig, service: &ServiceConfig) -> Vec<Stri
         problems.extend(list.err().map(|error| format!("{error}; put a copy back, or remove it")));
     }
     let keys = settings.remotes.iter().filter_map(|remote| remote.client_key.as_ref());
+    let backends = service.ports.iter().flat_map(|port| port.target.configs());
+    let keys = keys.chain(backends.filter_map(|backend| backend.client_key.as_ref()));
     let errors = keys.filter_map(|path| read_private(path).err());
     problems.extend(errors.map(|error| error.to_string()));
     problems

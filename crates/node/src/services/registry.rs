@@ -42,7 +42,6 @@ use self::counting::EndedCounts;
 use crate::list_tasks::for_each;
 use crate::run_command::RunCommand;
 use crate::services::counts::SwapRecord;
-use crate::services::onion_clients::OnionClients;
 use crate::services::served;
 use crate::services::test_circuits::TestCircuits;
 
@@ -61,8 +60,8 @@ pub struct Common {
     pub is_single_onion: bool,
     /// The backends that an embedding program runs inside this process.
     pub handlers: Handlers,
-    /// The Tor clients that connect to backends that are onion services.
-    pub onion_clients: Arc<OnionClients>,
+    /// The Tor client that connects to backends that are onion services.
+    pub onion_backends: Arc<rustbalance_onion::OnionBackends>,
 }
 
 /// A service that can run: its configuration, and its keys.
@@ -164,7 +163,7 @@ impl ServiceShared {
             // caller calls `reconfigure` once nothing can fail any more.
             Some(older) => Arc::clone(&older.proxy),
             None => {
-                let onions: Arc<dyn OpenOnion> = Arc::clone(&common.onion_clients) as _;
+                let onions: Arc<dyn OpenOnion> = Arc::clone(&common.onion_backends) as _;
                 let reach = Reach::new(&settings.name, &common.handlers, onions);
                 let proxy = ServiceProxy::new(config.ports.clone(), reach);
                 proxy.set_circuit_limits(config.circuit_limits.clone());

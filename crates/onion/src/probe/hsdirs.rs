@@ -1,28 +1,22 @@
 //! The first steps of a probe: requests the descriptor from every HSDir that a client might use,
-//! all at the same time, and decrypts each answer.
+//! all at the same time.
 
-use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use futures::FutureExt as _;
 use rustbalance_runtime as runtime;
-use rustbalance_tor::circuits::DirCircuit;
 use rustbalance_tor::stack::CircuitPool;
 use rustbalance_tor::turns::Purpose;
-use rustbalance_types::clock;
+use rustbalance_types::probe_report::ProbeStepKind;
 use rustbalance_types::secret::SecretBytes;
 use rustbalance_vault::OnionAddress;
 use tokio::sync::watch;
-use tor_checkable::TimeBound as _;
-use tor_dirclient::request::HsDescDownloadRequest;
 use tor_linkspec::OwnedCircTarget;
-use tor_netdir::Timeliness;
-use tor_netdoc::doc::hsdesc::{HsDesc, HsDescError};
+use tor_netdoc::doc::hsdesc::HsDesc;
 
-use super::report::{ProbeStepError, ProbeStepKind, StepFailure, StepLog, StepResult, failed};
-use crate::descriptor::hash_ring::asked_hsdirs;
+use crate::client::hsdirs::{ask, locate};
+use crate::client::steps::{StepError, StepFailure, StepLog, StepResult};
 use crate::descriptor::period::ReadKeys;
-use crate::external::foreign::ForeignKeys;
 use crate::limits;
 
 /// Returns the newest descriptor that an HSDir has, with the keys of its time period. The
@@ -46,22 +40,6 @@ pub(super) async fn fetch(
     Ok((best?, keys))
 }
 
-/// Returns the service's keys for the current time period, and its HSDirs.
-fn locate(
-    pool: &CircuitPool,
-    onion: OnionAddress,
-    client_key: Option<SecretBytes<32>>,
-) -> StepResult<(ReadKeys, Vec<OwnedCircTarget>)> {
-    let netdir = pool.directory().netdir(Timeliness::Timely).map_err(failed)?;
-    let period = netdir.hs_time_period();
-    let ForeignKeys { blinded, subcredential, .. } =
-        ForeignKeys::derive(onion, period).map_err(failed)?;
-    let hsdirs = asked_hsdirs(&netdir, blinded).filter(|hsdirs| !hsdirs.is_empty());
-    let hsdirs = hsdirs.ok_or(ProbeStepError::NoHsdir)?;
-    let keys = ReadKeys { blinded, subcredential, reader: client_key.map(Arc::new) };
-    Ok(((keys, hsdirs), format!("time period {}", period.interval_num())))
-}
-
 /// Asks one HSDir. Gives up soon after another request has set `is_found`, so that a silent HSDir
 /// does not use up the probe's time.
 async fn ask_unless_late(
@@ -77,8 +55,8 @@ async fn ask_unless_late(
         runtime::sleep(Duration::from_secs(limits::CLIENT_PROBE_LATE_HSDIR_SECONDS_MAX)).await;
     };
     let result = tokio::select! {
-        result = ask(pool, hsdir, keys).boxed_local() => result,
-        () = late => Err(ProbeStepError::LateHsdir),
+        result = ask(pool, Purpose::Poll, hsdir, keys).boxed_local() => result,
+        () = late => Err(StepError::LateHsdir),
     };
     if result.is_ok() {
         is_found.send_replace(true);
@@ -86,90 +64,15 @@ async fn ask_unless_late(
     result
 }
 
-async fn ask(pool: &CircuitPool, hsdir: OwnedCircTarget, keys: &ReadKeys) -> StepResult<HsDesc> {
-    let request = HsDescDownloadRequest::new(keys.blinded);
-    let response = loop {
-        pool.turn(Purpose::Poll).await.map_err(failed)?;
-        match pool.ask_hsdir(hsdir.clone(), DirCircuit::Client, &request).await {
-            // arti chooses vanguards in a task of its own, and has no call that waits for them.
-            // The step's time limit ends this loop.
-            Err(error) if error.lacks_vanguards() => {}
-            answer => break answer.map_err(failed)?,
-        }
-        runtime::sleep(Duration::from_millis(limits::CLIENT_PROBE_DIRECTORY_POLL_MS)).await;
-    };
-    if response.status_code() == 404 {
-        return Err(ProbeStepError::NoDescriptor);
-    }
-    let text = response.into_output_string().map_err(failed)?;
-    read(&text, keys, clock::wall())
-}
-
-/// Verifies and decrypts a descriptor.
-fn read(text: &str, keys: &ReadKeys, now: SystemTime) -> StepResult<HsDesc> {
-    let decrypted = keys.decrypt(text).map_err(|error| match error {
-        HsDescError::MissingDecryptionKey => ProbeStepError::NeedsKey,
-        HsDescError::WrongDecryptionKey => ProbeStepError::WrongKey,
-        other => ProbeStepError::Unusable(rustbalance_tor::config::report(&other)),
-    })?;
-    let untimely = |_| ProbeStepError::Unusable("it has expired, or a clock is wrong".to_owned());
-    let descriptor = decrypted.if_valid_at(&now).map_err(untimely)?;
-    let points = descriptor.intro_points().len();
-    if points == 0 {
-        return Err(ProbeStepError::Unusable("it has no introduction point".to_owned()));
-    }
-    let revision: u64 = descriptor.revision().into();
-    Ok((descriptor, format!("revision {revision}, {points} introduction points")))
-}
-
 /// Ranks the answers of the HSDirs: the newest descriptor is highest. Without a descriptor, the
 /// highest is the error that says most about the service.
 fn rank(answer: &Result<HsDesc, StepFailure>) -> (u8, u64) {
-    use ProbeStepError::{NeedsKey, NoDescriptor, Unusable, WrongKey};
+    use StepError::{NeedsKey, NoDescriptor, Unusable, WrongKey};
     match answer {
         Ok(descriptor) => (4, descriptor.revision().into()),
         Err(StepFailure { error: NeedsKey | WrongKey, .. }) => (3, 0),
         Err(StepFailure { error: Unusable(_), .. }) => (2, 0),
         Err(StepFailure { error: NoDescriptor, .. }) => (1, 0),
         Err(_) => (0, 0),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::sync::Arc;
-    use std::time::{Duration, SystemTime};
-
-    use rustbalance_types::clock;
-    use rustbalance_types::secret::SecretBytes;
-    use rustbalance_vault::client_keys::ClientKey;
-    use tor_netdir::params::NetParameters;
-
-    use super::{ProbeStepError, read};
-    use crate::descriptor::period::{ReadKeys, client_keypair};
-    use crate::descriptor::tests::{keys, point};
-    use crate::descriptor::{DescriptorTerms, Offer, build};
-
-    #[test]
-    fn a_missing_key_a_wrong_key_and_an_old_descriptor_have_their_own_causes() {
-        let keys = keys();
-        let now = clock::wall();
-        let clients = [ClientKey(*client_keypair([1; 32]).public().as_bytes())];
-        let offer = Offer { congestion_control: None };
-        let terms = DescriptorTerms { clients: Some(&clients[..]), ..(&offer).into() };
-        let params = NetParameters::default();
-        let built = build(&keys, &[(0, point(1))], 7, terms, &params, now, &mut rand::rng());
-        let built = built.expect("it can be built");
-        let read_with = |secret: Option<[u8; 32]>, at: SystemTime| {
-            let reader = secret.map(|secret| Arc::new(SecretBytes::copied_from(&secret)));
-            let read_keys = ReadKeys { reader, ..keys.read_keys() };
-            read(built.text(), &read_keys, at).map(|(_, detail)| detail)
-        };
-        let detail = read_with(Some([1; 32]), now).expect("the client is authorized");
-        assert_eq!(detail, "revision 7, 1 introduction points");
-        assert!(matches!(read_with(None, now), Err(ProbeStepError::NeedsKey)));
-        assert!(matches!(read_with(Some([2; 32]), now), Err(ProbeStepError::WrongKey)));
-        let later = now + Duration::from_secs(60 * 3600);
-        assert!(matches!(read_with(Some([1; 32]), later), Err(ProbeStepError::Unusable(_))));
     }
 }

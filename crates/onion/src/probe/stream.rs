@@ -1,12 +1,14 @@
 //! The last steps of a probe: opens a stream to the service's port, sends an HTTP request, and
 //! waits for the first byte of the answer. The rest of the answer is not read.
 
-use futures::{AsyncReadExt as _, AsyncWriteExt as _, FutureExt as _};
-use tor_circmgr::ClientOnionServiceDataTunnel;
-use tor_proto::client::stream::{DataStream, StreamParameters};
+use futures::FutureExt as _;
+use rustbalance_tor::circuits::OutgoingCircuit;
+use rustbalance_types::probe_report::ProbeStepKind;
+use rustbalance_types::stream::OnionStream;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use super::report::{ProbeStepError, ProbeStepKind, StepFailure, StepLog, StepResult, failed};
 use super::target::ProbeTarget;
+use crate::client::steps::{StepError, StepFailure, StepLog, StepResult, failed};
 
 /// The bytes of an HTTP answer up to the end of its status.
 const STATUS_BYTES: usize = "HTTP/1.1 200".len();
@@ -15,38 +17,25 @@ const STATUS_BYTES: usize = "HTTP/1.1 200".len();
 /// there is one.
 pub(super) async fn request(
     log: &StepLog,
-    tunnel: &ClientOnionServiceDataTunnel,
+    circuit: &OutgoingCircuit,
     target: &ProbeTarget,
 ) -> Result<Option<u16>, StepFailure> {
-    let opening = open(tunnel, target.address.port).boxed_local();
+    let opening = open(circuit, target.address.port).boxed_local();
     let stream = log.run(ProbeStepKind::Stream, None, opening).await?;
     let Some(request) = target.http_request() else { return Ok(None) };
     log.run(ProbeStepKind::FirstByte, None, first_byte(stream, request).boxed_local()).await
 }
 
-pub(super) async fn open(
-    tunnel: &ClientOnionServiceDataTunnel,
-    port: u16,
-) -> StepResult<DataStream> {
-    let mut parameters = StreamParameters::new();
-    // Send only the port in BEGIN, as every Tor client does for an onion service.
-    parameters.suppress_hostname().suppress_begin_flags().optimistic(false);
-    match tunnel.begin_stream("", port, Some(parameters)).await {
-        Ok(stream) => Ok((stream, format!("open to port {port}"))),
-        Err(tor_circmgr::Error::Protocol {
-            error: tor_proto::Error::EndReceived(reason), ..
-        }) => Err(ProbeStepError::StreamRefused(reason)),
-        Err(error) => Err(failed(error)),
-    }
+pub(super) async fn open(circuit: &OutgoingCircuit, port: u16) -> StepResult<OnionStream> {
+    Ok((circuit.begin(port).await?, format!("open to port {port}")))
 }
 
-async fn first_byte(mut stream: DataStream, request: String) -> StepResult<Option<u16>> {
-    stream.write_all(request.as_bytes()).await.map_err(failed)?;
-    stream.flush().await.map_err(failed)?;
+async fn first_byte(mut stream: OnionStream, request: String) -> StepResult<Option<u16>> {
+    stream.write.write_all(request.as_bytes()).await.map_err(failed)?;
     let mut start = [0_u8; STATUS_BYTES];
-    let length = stream.read(&mut start).await.map_err(failed)?;
+    let length = stream.read.read(&mut start).await.map_err(failed)?;
     if length == 0 {
-        return Err(ProbeStepError::StreamEnded);
+        return Err(StepError::StreamEnded);
     }
     let status = http_status(&start[..length]);
     let detail = match status {

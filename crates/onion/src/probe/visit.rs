@@ -9,13 +9,15 @@ use async_trait::async_trait;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use rustbalance_tor::stack::CircuitPool;
+use rustbalance_tor::turns::Purpose;
 use rustbalance_types::clock;
+use rustbalance_types::probe_report::ProbeStepKind;
 use tor_cell::relaycell::msg::EndReason;
 use tor_netdoc::doc::hsdesc::{HsDesc, IntroPointDesc};
 
-use super::rendezvous::ProbedService;
-use super::report::{ProbeStepError, ProbeStepKind, StepFailure, StepLog};
 use super::stream;
+use crate::client::rendezvous::DescribedService;
+use crate::client::steps::{StepError, StepFailure, StepLog};
 use crate::descriptor::period::ReadKeys;
 use crate::intro_point::authentication::EstablishShared;
 use crate::limits;
@@ -89,17 +91,18 @@ impl VisitedService<'_> {
     ) -> Result<(), StepFailure> {
         let VisitedService { keys, descriptor, port } = *self;
         let new_log = || StepLog::new(clock::now(), Duration::from_secs(limits::VISIT_SECONDS_MAX));
-        let service = ProbedService { pool, descriptor, keys, may_compile: false };
-        let tunnel = service.join(&new_log(), (1, point), effort).boxed().await?;
+        let service =
+            DescribedService { pool, purpose: Purpose::Poll, descriptor, keys, may_compile: false };
+        let circuit = service.join(&new_log(), (1, point), effort).boxed().await?;
         let Some(port) = port else { return Ok(()) };
-        new_log().run(ProbeStepKind::Stream, None, stream::open(&tunnel, port).boxed()).await?;
+        new_log().run(ProbeStepKind::Stream, None, stream::open(&circuit, port).boxed()).await?;
         Ok(())
     }
 }
 
 impl VisitOutcome {
     fn of_failure(failure: StepFailure) -> VisitOutcome {
-        use ProbeStepError::{NoAnswer, OutOfTime, StreamRefused, UnknownPoint};
+        use StepError::{NoAnswer, OutOfTime, StreamRefused, UnknownPoint};
         match (failure.step, failure.error) {
             (ProbeStepKind::RendezvousPoint, _) => VisitOutcome::NotAsked,
             (_, UnknownPoint) => VisitOutcome::Gone,

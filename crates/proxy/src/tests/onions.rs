@@ -7,7 +7,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use rustbalance_status::BackendState;
 use rustbalance_types::counters::InstanceCounters;
-use rustbalance_types::stream::{Apart, EndReason, OnionStream, OpenOnion};
+use rustbalance_types::stream::{EndReason, OnionStream, OnionTarget, OpenOnion};
 use rustbalance_types::sync::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use tokio::sync::watch;
@@ -15,13 +15,13 @@ use tokio::sync::watch;
 use super::serve::refused;
 use super::support::{PIPE_BYTES, begin, port_80, serve, soon};
 use crate::config::{
-    BackendAddress, CheckConfig, CheckRequest, PortConfig, PortTarget, ProxyProtocol,
+    BackendAddress, BackendConfig, CheckConfig, CheckRequest, PortConfig, PortTarget, ProxyProtocol,
 };
 use crate::reach::Reach;
 use crate::{ServiceProxy, StreamOutcome, health};
 
 /// Streams that were asked for: to where, shared with which others, and the service's end.
-type Asked = (String, Apart, DuplexStream);
+type Asked = (String, OnionTarget, DuplexStream);
 
 /// Gives the caller one end of a pipe; with `true`, there is no Tor yet.
 #[derive(Debug, Default)]
@@ -54,13 +54,17 @@ impl OpenOnion for Pipes {
         let _ = self.1.subscribe().wait_for(|late| !late).await;
     }
 
-    async fn open_onion(&self, host: &str, port: u16, apart: Apart) -> io::Result<OnionStream> {
+    fn has_circuit(&self, _: &OnionTarget) -> bool {
+        true
+    }
+
+    async fn open_onion(&self, target: &OnionTarget, port: u16) -> io::Result<OnionStream> {
         if port == 1 {
             return Err(io::Error::other("the service refuses"));
         }
         let (near, far) = tokio::io::duplex(PIPE_BYTES);
         let (read, write) = tokio::io::split(near);
-        self.0.lock().push((format!("{host}:{port}"), apart, far));
+        self.0.lock().push((format!("{}:{port}", target.host), target.clone(), far));
         Ok(OnionStream { read: Box::new(read), write: Box::new(write) })
     }
 }
@@ -122,11 +126,50 @@ async fn streams_of_one_service_may_share_a_circuit_and_those_of_two_may_not() {
 async fn a_service_that_refuses_is_a_backend_that_does_and_so_is_one_without_tor() {
     let pipes = Arc::new(Pipes::default());
     let refusing = proxy(&pipes, 1, |port| port);
-    assert_eq!(refused(&refusing, 80).await, EndReason::ConnectRefused);
+    // The first client is accepted while the backend is being asked.
+    let (begun, _client, fate) = begin(80);
+    let served = serve(&refusing, begun, &Arc::new(InstanceCounters::default()));
+    let refusal = StreamOutcome::Refused(EndReason::ConnectRefused);
+    assert_eq!(soon(served).await.expect("no panic"), refusal);
+    assert_eq!(fate.lock().aborted, Some(EndReason::ConnectRefused));
     assert_eq!(refusing.status()[0].state, BackendState::Down);
+    assert_eq!(refused(&refusing, 80).await, EndReason::ConnectRefused);
     let address = BackendAddress::Onion { host: "abc.onion".to_owned(), port: 80 };
     let alone = ServiceProxy::for_tests(vec![port_80(vec![address])]);
     assert_eq!(refused(&alone, 80).await, EndReason::ConnectRefused);
+}
+
+#[tokio::test]
+async fn a_client_that_was_accepted_first_still_goes_to_the_next_backend() {
+    let pipes = Arc::new(Pipes::default());
+    let onion = |port| BackendAddress::Onion { host: "abc.onion".to_owned(), port };
+    let backup = BackendConfig { backup: true, ..onion(80).into() };
+    let target = PortTarget::Backends(vec![onion(1).into(), backup]);
+    let proxy = proxy(&pipes, 1, |port| PortConfig { target: target.clone(), ..port });
+    let (begun, mut client, _fate) = begin(80);
+    client.write_all(b"question").await.expect("there is room");
+    let _served = serve(&proxy, begun, &Arc::new(InstanceCounters::default()));
+    let (address, _, mut service) = pipes.next().await;
+    let mut got = [0; 8];
+    soon(service.read_exact(&mut got)).await.expect("it comes");
+    assert_eq!((address.as_str(), &got), ("abc.onion:80", b"question"));
+}
+
+#[tokio::test]
+async fn a_reload_changes_the_client_key_and_keeps_the_backend() {
+    let pipes = Arc::new(Pipes::default());
+    let proxy = proxy(&pipes, 80, |port| port);
+    let address = BackendAddress::Onion { host: "abc.onion".to_owned(), port: 80 };
+    for (streams, client_key) in [(1, Some("/a.auth_private".into())), (2, None)] {
+        let backend = BackendConfig { client_key: client_key.clone(), ..address.clone().into() };
+        proxy.set_ports(vec![PortConfig::new(80, PortTarget::Backends(vec![backend]))]);
+        let (begun, client, _fate) = begin(80);
+        let served = serve(&proxy, begun, &Arc::new(InstanceCounters::default()));
+        assert_eq!(pipes.next().await.1.client_key, client_key);
+        drop(client);
+        soon(served).await.expect("no panic");
+        assert_eq!(proxy.status()[0].connect_times.count(), streams);
+    }
 }
 
 #[tokio::test]

@@ -4,6 +4,8 @@
 //! A handle calls the engine through the core's [`EngineDriver`]. The driver puts the engine's
 //! events for a circuit into that circuit's [`CircuitInbox`], where the tasks wait for them.
 
+mod outgoing;
+
 use std::collections::VecDeque;
 use std::io;
 use std::pin::Pin;
@@ -45,11 +47,11 @@ pub(super) struct CircuitInbox {
 
 #[derive(Default)]
 struct CircuitEvents {
-    /// Whether the relay has answered the last CREATE2, EXTEND2 or ESTABLISH_INTRO. The task that
-    /// waits for the answer resets this.
+    /// Whether the relay has answered the last CREATE2, EXTEND2, ESTABLISH_INTRO or
+    /// ESTABLISH_RENDEZVOUS. The task that waits for the answer resets this.
     is_answered: bool,
-    /// The bodies of the INTRODUCE2 messages that the introduction point's task has not taken yet.
-    introductions: Vec<Vec<u8>>,
+    /// The bodies of the INTRODUCE2, INTRODUCE_ACK or RENDEZVOUS2 that no task has taken yet.
+    relay_messages: Vec<Vec<u8>>,
     /// The streams that the client has begun and no task has taken yet, each with its port.
     new_streams: VecDeque<(StreamKey, u16)>,
     /// Called for each stream that the engine refuses.
@@ -74,7 +76,7 @@ pub struct NativeCircuit {
     pub(super) is_direct: bool,
 }
 
-/// A handle to a client's stream. Dropping it sends END with the reason MISC, unless the stream
+/// A handle to a stream. Dropping it sends END with the reason MISC, unless the stream
 /// was already ended.
 pub struct NativeStream {
     /// The stream keeps its circuit open.
@@ -98,8 +100,8 @@ impl CircuitInbox {
         }
     }
 
-    pub(super) fn note_introduction(&self, data: Vec<u8>) {
-        self.events.lock().introductions.push(data);
+    pub(super) fn note_relay_message(&self, data: Vec<u8>) {
+        self.events.lock().relay_messages.push(data);
     }
 
     /// Wait until `check` returns `Some`, and return that value. `check` runs after each change.
@@ -192,13 +194,13 @@ impl NativeCircuit {
         self.wait_for_answer().await.map_err(NativeError::Closed)
     }
 
-    /// Wait for the bodies of the next INTRODUCE2 messages; `None` once the circuit has closed.
-    pub(crate) async fn next_introductions(&self) -> Option<Vec<Vec<u8>>> {
+    /// Wait for the bodies of the last relay's next messages; `None` once the circuit has closed.
+    pub(crate) async fn next_relay_messages(&self) -> Option<Vec<Vec<u8>>> {
         let next = |events: &mut CircuitEvents| {
-            if events.introductions.is_empty() {
+            if events.relay_messages.is_empty() {
                 events.closed.map(|_| None)
             } else {
-                Some(Some(std::mem::take(&mut events.introductions)))
+                Some(Some(std::mem::take(&mut events.relay_messages)))
             }
         };
         self.inbox.wait_for(next).await
@@ -322,14 +324,23 @@ impl NativeStream {
         self.circuit.driver.with(|state| state.engine.take_unread(self.key, time::cached_now()))
     }
 
-    /// Run `call`, which reads or writes the stream. If the stream is blocked, register the task as
-    /// the waiter of this `side`, and return `Pending`.
     fn poll_io(
         &self,
         side: StreamSide,
         cx: &mut Context<'_>,
         call: impl FnOnce(&mut DrivenEngine) -> Result<usize, StreamError>,
     ) -> Poll<io::Result<usize>> {
+        self.poll_engine(side, cx, call).map_err(to_io_error)
+    }
+
+    /// Run `call`, which reads or writes the stream. If the stream is blocked, register the task as
+    /// the waiter of this `side`, and return `Pending`.
+    fn poll_engine<T>(
+        &self,
+        side: StreamSide,
+        cx: &mut Context<'_>,
+        call: impl FnOnce(&mut DrivenEngine) -> Result<T, StreamError>,
+    ) -> Poll<Result<T, StreamError>> {
         self.circuit.driver.with(|state| match call(state) {
             Err(StreamError::Blocked) => {
                 let waiter = state.waiter(self.key, side);
@@ -338,7 +349,7 @@ impl NativeStream {
                 }
                 Poll::Pending
             }
-            done => Poll::Ready(done.map_err(to_io_error)),
+            done => Poll::Ready(done),
         })
     }
 }

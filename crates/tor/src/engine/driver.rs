@@ -1,8 +1,8 @@
 //! Runs the circuit engine of one core. The engine does no I/O itself, so this driver connects it
 //! to links, timers and wakers.
 //!
-//! Circuits and streams call the engine directly, under a lock that no other core takes. The engine
-//! sends and receives a link's cells through a *port* (`LinkPort`). One task, *the driver's task*,
+//! Circuits and streams call the engine directly, under a lock that another core takes only for a
+//! health check of an onion backend. The engine sends and receives a link's cells through a *port* (`LinkPort`). One task, *the driver's task*,
 //! moves batches of cells between the engine and its ports. When several streams are woken
 //! together, that task runs after all of them have written.
 
@@ -339,9 +339,9 @@ impl DrivenEngine {
     /// Deliver the engine's events, and collect the wakers of the affected tasks in `to_wake`.
     fn dispatch_events(&mut self, to_wake: &mut Vec<Waker>) {
         let mut previous = None;
-        while let Some((circuit, data)) = self.engine.poll_introduction() {
+        while let Some((circuit, data)) = self.engine.poll_relay_message() {
             let Some(inbox) = &self.circuits[circuit.index()] else { continue };
-            inbox.note_introduction(data);
+            inbox.note_relay_message(data);
             if previous.replace(circuit) != Some(circuit) {
                 to_wake.push(Arc::clone(inbox).into());
             }

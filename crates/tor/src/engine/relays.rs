@@ -9,8 +9,7 @@ use tor_linkspec::{CircTarget, LinkSpecType};
 use tor_netdir::params::NetParameters;
 use tor_protover::named;
 
-/// The value of the consensus parameter `cc_alg` that selects Vegas congestion control.
-const VEGAS: i32 = 2;
+use crate::virtual_hop::VEGAS;
 
 /// Returns the keys, handshake and link specifiers with which a circuit is extended to `relay`;
 /// `None` if they are incomplete or cannot be encoded.

@@ -174,6 +174,20 @@ impl CoreEngine {
         Ok(self.count_open(circuit))
     }
 
+    /// Take a stem whose last relay will be our rendezvous point with another service, and return
+    /// it with that relay. This is the path that arti gives a client's rendezvous circuit. The
+    /// caller must first wait until the rate limit on circuits allows a build.
+    pub(crate) async fn rendezvous_stem(
+        &self,
+        netdir: &NetDir,
+    ) -> Result<(NativeCircuit, Ed25519Identity), NativeError> {
+        let stem = self.0.request(netdir, RelayIds::empty());
+        self.0.refill();
+        let stem = stem.await.unwrap_or(Err(NativeError::TooManyBuilds))?;
+        let point = *stem.observer.relays.last().ok_or(NativeError::NoRelay("point"))?;
+        Ok((self.count_open(stem.circuit), point))
+    }
+
     /// Build a circuit to the relay of an introduction point. Its stem is built for it, and not
     /// taken from the pool. The caller must first wait until the rate limit on circuits allows a
     /// build, and must apply a timeout.

@@ -25,7 +25,7 @@ fn a_flood_of_introductions_arrives_in_order_and_stops_no_download() {
         sent.iter().for_each(|(_, data)| network.paths[path].relay_says(2, INTRODUCE2, data));
         assert_eq!(visit.download(300_000), 300_000);
         assert!(visit.network.take(EngineEvent::Established(key)));
-        assert!(std::iter::from_fn(|| visit.network.engine.poll_introduction()).eq(sent));
+        assert!(std::iter::from_fn(|| visit.network.engine.poll_relay_message()).eq(sent));
         visit.finish(USUAL_BYTES);
     }
 }
@@ -54,7 +54,7 @@ fn only_the_last_relay_introduces_and_only_after_its_one_consent() {
             network.paths[path].relay_says(*relay, *command, &[0; 66]);
         }
         visit.assert_closes(path, CloseCause::Unexpected);
-        assert_eq!(visit.network.engine.poll_introduction(), None);
+        assert_eq!(visit.network.engine.poll_relay_message(), None);
         visit.finish(USUAL_BYTES);
     }
 }

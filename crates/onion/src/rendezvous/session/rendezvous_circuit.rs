@@ -14,6 +14,7 @@ use rustbalance_tor::circuits::{CircuitError, padded_answer};
 use rustbalance_tor::engine::{ClientArrival, NativeCircuit, NativeError};
 use rustbalance_tor::load::CountedCircuit;
 use rustbalance_tor::stack::{CircuitPool, native};
+use rustbalance_tor::virtual_hop;
 use rustbalance_tor::window_cap::WindowCap;
 use tokio::sync::Semaphore;
 use tor_cell::relaycell::RelayCmd;
@@ -24,44 +25,12 @@ use tor_hscrypto::RendCookie;
 use tor_linkspec::OwnedCircTarget;
 use tor_linkspec::verbatim::VerbatimLinkSpecCircTarget;
 use tor_netdir::NetDir;
-use tor_netdir::params::NetParameters;
 use tor_proto::client::circuit::CircParameters;
 use tor_proto::client::circuit::handshake::{HandshakeRole, RelayProtocol};
-use tor_protover::Protocols;
-use tor_units::{BoundedInt32, Percentage};
 
 use super::Session;
 use super::carrier::{BegunStreams, ClientCircuit, StreamLimit};
 use crate::rendezvous_request::handshake::{ANSWER_BYTES, ClientHandshake, HopKeys};
-
-/// Returns the capabilities of the virtual hop: congestion control if the client asked for it, and
-/// nothing else. `RELAY_CRYPT_CGO` must never be among them, and we do not advertise it: tor-proto
-/// 0.47 always uses `HsV3` encryption for the virtual hop, so the two ends would disagree.
-fn virtual_hop_capabilities(congestion_control: bool) -> Protocols {
-    if congestion_control {
-        [tor_protover::named::FLOWCTRL_CC].into_iter().collect()
-    } else {
-        Protocols::new()
-    }
-}
-
-/// Returns the parameters of the virtual hop: those of the consensus, with the windows below `cap`,
-/// and with C tor's default for slow start in place of arti's. The default matters, because the
-/// public network's consensus does not set this parameter. By default, C tor grows its congestion
-/// window by 100% in each round trip, and arti by 50%.
-fn virtual_hop_params(params: &NetParameters, cap: WindowCap) -> NetParameters {
-    /// arti's default of `cc_cwnd_inc_pct_ss`.
-    const ARTI_PERCENT: i32 = 50;
-    /// C tor's default, `CWND_INC_PCT_SS_DFLT`.
-    const C_TOR_PERCENT: i32 = 100;
-    let mut params = params.clone();
-    cap.apply(&mut params);
-    if params.cc_cwnd_inc_pct_ss.as_percent().get() == ARTI_PERCENT {
-        let percent = BoundedInt32::saturating_new(C_TOR_PERCENT);
-        params.cc_cwnd_inc_pct_ss = Percentage::new(percent);
-    }
-    params
-}
 
 /// Why a client's circuit could not be built or joined.
 #[derive(Debug, thiserror::Error)]
@@ -137,7 +106,7 @@ impl RendezvousCircuit {
             let circuit = engine.circuit_to(netdir, target).await?;
             return Ok(RendezvousCircuit::Native(circuit, Arc::clone(netdir), cap));
         }
-        let params = onion_circparams_from_netparams(&virtual_hop_params(netdir.params(), cap))
+        let params = onion_circparams_from_netparams(&virtual_hop::params(netdir.params(), cap))
             .map_err(|_| CircuitError::Parameters)?;
         let tunnel = pool.circuits().get_or_launch_svc_rend(netdir, target.clone());
         let tunnel = pool.build(Box::pin(tunnel)).await.map_err(CircuitError::from)?;
@@ -163,7 +132,7 @@ impl RendezvousCircuit {
             RendezvousCircuit::Native(circuit, netdir, cap) => {
                 let keys = keys.first_chunk().ok_or(ClientCircuitError::Handshake)?;
                 let cookie = cookie.into();
-                let params = virtual_hop_params(netdir.params(), cap);
+                let params = virtual_hop::params(netdir.params(), cap);
                 // Adds the virtual hop and sends RENDEZVOUS1.
                 circuit.join_client(
                     (&cookie, answer, keys),
@@ -206,7 +175,7 @@ impl ArtiCircuit {
                 HandshakeRole::Responder,
                 keys,
                 params,
-                &virtual_hop_capabilities(congestion_control),
+                &virtual_hop::capabilities(congestion_control),
             )
             .await
             .map_err(CircuitError::after("add the client as a hop"))?;
@@ -223,21 +192,5 @@ impl ArtiCircuit {
             .await
             .map_err(CircuitError::after("send RENDEZVOUS1"))?;
         Ok((ClientCircuit::Arti(Arc::new((tunnel, open_guard))), BegunStreams::Arti(new_streams)))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn slow_start_is_that_of_c_tor_unless_the_consensus_has_another() {
-        let percent = |line: &str| {
-            let params =
-                super::NetParameters::from_map(&line.parse().expect("they are parameters"));
-            super::virtual_hop_params(&params, super::WindowCap::Overridden)
-                .cc_cwnd_inc_pct_ss
-                .as_percent()
-                .get()
-        };
-        assert_eq!((percent("cc_alg=2"), percent("cc_cwnd_inc_pct_ss=75")), (100, 75));
     }
 }

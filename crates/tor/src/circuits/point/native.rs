@@ -53,7 +53,7 @@ impl NativePoint {
         let request = encode(HsMacKey::from(&binding[..]))?;
         circuit.establish(&request).await.map_err(|_| CircuitError::Closed("INTRO_ESTABLISHED"))?;
         runtime::spawn(async move {
-            while let Some(messages) = circuit.next_introductions().await {
+            while let Some(messages) = circuit.next_relay_messages().await {
                 for data in messages {
                     // A malformed header ends the circuit, as it does in arti.
                     match Introduce2::decode_from_reader(&mut Reader::from_slice(&data)) {

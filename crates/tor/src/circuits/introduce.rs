@@ -1,16 +1,18 @@
-//! Probes an introduction point: builds a circuit to its relay, sends INTRODUCE1 as a client would,
-//! and returns the status of the INTRODUCE_ACK (rend-spec-v3, section 3.3). `rustbalance_onion`
-//! learns from that status whether another instance's point still exists.
+//! Builds a circuit to an introduction point, sends INTRODUCE1 as a client does, and returns the
+//! status of the INTRODUCE_ACK (rend-spec-v3, section 3.3). The circuit runs on the native circuit
+//! engine if the calling core has one, and otherwise on arti.
 
 use tokio::sync::oneshot;
+use tor_bytes::Reader;
 use tor_cell::relaycell::RelayMsg as _;
 use tor_cell::relaycell::hs::{AuthKeyType, IntroduceAckStatus};
-use tor_cell::relaycell::msg::{AnyRelayMsg, Introduce1};
+use tor_cell::relaycell::msg::{AnyRelayMsg, Body, Introduce1, IntroduceAck};
 use tor_llcrypto::pk::ed25519;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 use tor_proto::{MetaCellDisposition, MsgHandler, TargetHop};
 
 use super::CircuitError;
+use crate::engine::NativeCircuit;
 use crate::stack::CircuitPool;
 
 /// Passes on the status of the INTRODUCE_ACK. It runs inside arti's reactor of the circuit.
@@ -26,7 +28,7 @@ impl MsgHandler for AckHandler {
             }
             (other, _) => {
                 let command = other.cmd();
-                Err(tor_proto::Error::CircProto(format!("unexpected {command} at a probe")))
+                Err(tor_proto::Error::CircProto(format!("unexpected {command} at an introduction")))
             }
         }
     }
@@ -47,13 +49,16 @@ impl CircuitPool {
         let netdir = self.netdir()?;
         let target = netdir
             .circ_target_from_verbatim_linkspecs(point.link_specifiers(), point.ipt_ntor_key())?;
+        let key: &ed25519::PublicKey = point.ipt_sid_key().as_ref();
+        let message = Introduce1::new(AuthKeyType::ED25519_SHA3_256, key.as_bytes().to_vec(), body);
+        if let Some(engine) = &self.engine {
+            return introduce_on(&engine.circuit_to(&netdir, &target).await?, message).await;
+        }
         let tunnel = self.circuits().get_or_launch_client_intro(&netdir, target);
         let tunnel = self.build(Box::pin(tunnel)).await?;
         // The circuit counts towards its link's load until `_counted` is dropped.
         let _counted = self.count_open(&tunnel.unique_id());
         drop(netdir);
-        let key: &ed25519::PublicKey = point.ipt_sid_key().as_ref();
-        let message = Introduce1::new(AuthKeyType::ED25519_SHA3_256, key.as_bytes().to_vec(), body);
         let (sender, answer) = oneshot::channel();
         let handler = AckHandler(Some(sender));
         let _conversation = tunnel
@@ -62,4 +67,21 @@ impl CircuitPool {
             .map_err(CircuitError::after("send INTRODUCE1"))?;
         answer.await.map_err(|_| CircuitError::Closed("INTRODUCE_ACK"))
     }
+}
+
+async fn introduce_on(
+    circuit: &NativeCircuit,
+    message: Introduce1,
+) -> Result<IntroduceAckStatus, CircuitError> {
+    let mut data = Vec::new();
+    Body::encode_onto(message, &mut data).map_err(|error| CircuitError::Encode {
+        message: "INTRODUCE1",
+        problem: error.to_string(),
+    })?;
+    circuit.introduce(&data)?;
+    let answer = circuit.relay_answer().await;
+    let decode = |data: Vec<u8>| {
+        <IntroduceAck as Body>::decode_from_reader(&mut Reader::from_slice(&data)).ok()
+    };
+    answer.and_then(decode).map(|ack| ack.status()).ok_or(CircuitError::Closed("INTRODUCE_ACK"))
 }

@@ -1,22 +1,21 @@
-//! Times the steps of a probe, and collects them into the report that `rustbalance probe` prints.
-//! `docs/reference/probe.md` describes the report's fields.
+//! Gives each step of a visit its time limit, and records its time and its result.
 
 use std::time::{Duration, Instant};
 
 use rustbalance_runtime as runtime;
+use rustbalance_tor::circuits::BeginError;
 use rustbalance_types::clock;
-pub use rustbalance_types::probe_report::{ProbeReport, ProbeStep, ProbeStepKind};
+use rustbalance_types::probe_report::{ProbeStep, ProbeStepKind};
 use rustbalance_types::redact::scrub;
 use rustbalance_types::sync::Mutex;
 use tor_cell::relaycell::hs::IntroduceAckStatus;
 use tor_cell::relaycell::msg::EndReason;
 
-use super::target::ProbeTarget;
 use crate::limits;
 
 /// Why a step has failed.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum ProbeStepError {
+#[derive(Clone, Debug, thiserror::Error)]
+pub(crate) enum StepError {
     #[error("no answer within {seconds} s", seconds = limits::CLIENT_PROBE_STEP_SECONDS_MAX)]
     NoAnswer,
     #[error("the probe's time limit has passed")]
@@ -55,38 +54,38 @@ pub(super) enum ProbeStepError {
 
 /// A step that has failed.
 #[derive(Debug)]
-pub(super) struct StepFailure {
-    pub(super) step: ProbeStepKind,
-    pub(super) error: ProbeStepError,
+pub(crate) struct StepFailure {
+    pub(crate) step: ProbeStepKind,
+    pub(crate) error: StepError,
 }
 
 /// The result of a step's work; a success comes with the step's detail.
-pub(super) type StepResult<T> = Result<(T, String), ProbeStepError>;
+pub(crate) type StepResult<T> = Result<(T, String), StepError>;
 
-/// The steps of one probe so far. Concurrent steps of one task share it.
-pub(super) struct StepLog {
-    pub(super) began: Instant,
+/// The steps of one visit so far. Concurrent steps of one task share it.
+pub(crate) struct StepLog {
+    pub(crate) began: Instant,
     deadline: Instant,
     steps: Mutex<Vec<ProbeStep>>,
 }
 
 impl StepLog {
-    pub(super) fn new(began: Instant, time_limit: Duration) -> StepLog {
+    pub(crate) fn new(began: Instant, time_limit: Duration) -> StepLog {
         StepLog { began, deadline: began + time_limit, steps: Mutex::default() }
     }
 
     /// Returns an empty log with the same deadline as this log.
-    pub(super) fn with_same_deadline(&self) -> StepLog {
+    pub(crate) fn with_same_deadline(&self) -> StepLog {
         StepLog { began: self.began, deadline: self.deadline, steps: Mutex::default() }
     }
 
     /// Whether the probe's time limit has passed.
-    pub(super) fn is_over(&self) -> bool {
+    pub(crate) fn is_over(&self) -> bool {
         clock::now() >= self.deadline
     }
 
     /// Runs a step within its time limit, and records it. A puzzle may take all remaining time.
-    pub(super) async fn run<T>(
+    pub(crate) async fn run<T>(
         &self,
         step: ProbeStepKind,
         number: Option<usize>,
@@ -96,16 +95,16 @@ impl StepLog {
         let left = self.deadline.saturating_duration_since(began);
         let step_max = Duration::from_secs(limits::CLIENT_PROBE_STEP_SECONDS_MAX);
         let (time_limit, timeout_error) = if step == ProbeStepKind::Puzzle || left < step_max {
-            (left, ProbeStepError::OutOfTime)
+            (left, StepError::OutOfTime)
         } else {
-            (step_max, ProbeStepError::NoAnswer)
+            (step_max, StepError::NoAnswer)
         };
         let result = runtime::timeout(time_limit, work).await.unwrap_or(Err(timeout_error));
         self.note(step, number, began, result)
     }
 
     /// Records a step that has lasted from `began` until now.
-    pub(super) fn note<T>(
+    pub(crate) fn note<T>(
         &self,
         step: ProbeStepKind,
         number: Option<usize>,
@@ -122,41 +121,36 @@ impl StepLog {
         result.map(|(value, _)| value).map_err(|error| StepFailure { step, error })
     }
 
-    /// Moves the steps into a report. A successful `outcome` has the HTTP status, if there is one.
-    pub(super) fn report(
-        &self,
-        target: &ProbeTarget,
-        time: Duration,
-        outcome: Result<Option<u16>, StepFailure>,
-    ) -> ProbeReport {
-        let failure = outcome.as_ref().err();
-        ProbeReport {
-            address: target.address.to_string(),
-            served: failure.is_none(),
-            time_ms: milliseconds(time),
-            failed_step: failure.map(|failure| failure.step),
-            cause: failure.map(|failure| redacted_ascii(&failure.error.to_string())),
-            http_status: outcome.as_ref().ok().copied().flatten(),
-            steps: std::mem::take(&mut self.steps.lock()),
+    /// Takes the steps, in the order in which they have ended.
+    pub(crate) fn take_steps(&self) -> Vec<ProbeStep> {
+        std::mem::take(&mut self.steps.lock())
+    }
+}
+
+impl From<BeginError> for StepError {
+    fn from(error: BeginError) -> StepError {
+        match error {
+            BeginError::Refused(reason) => StepError::StreamRefused(reason),
+            BeginError::Closed => StepError::CircuitClosed,
         }
     }
 }
 
 /// Turns an error of a lower layer into the error of a step.
-pub(super) fn failed(error: impl std::error::Error) -> ProbeStepError {
-    ProbeStepError::Failed(rustbalance_tor::config::report(&error))
+pub(crate) fn failed(error: impl std::error::Error) -> StepError {
+    StepError::Failed(rustbalance_tor::config::report(&error))
 }
 
 /// Makes a text safe to print or to mail: short, without control characters, and
 /// without the identity of a guard or another relay.
-fn redacted_ascii(text: &str) -> String {
+pub(crate) fn redacted_ascii(text: &str) -> String {
     let is_plain = |character: char| character == ' ' || character.is_ascii_graphic();
     let scrubbed = scrub(text);
     let characters = scrubbed.chars().take(limits::CLIENT_PROBE_DETAIL_CHARS_MAX);
     characters.map(|character| if is_plain(character) { character } else { '?' }).collect()
 }
 
-fn milliseconds(time: Duration) -> u64 {
+pub(crate) fn milliseconds(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
@@ -167,7 +161,7 @@ mod tests {
     use rustbalance_runtime::Driver;
     use rustbalance_types::clock;
 
-    use super::{ProbeStepError, ProbeStepKind, StepLog, StepResult, redacted_ascii};
+    use super::{ProbeStepKind, StepError, StepLog, StepResult, redacted_ascii};
 
     #[test]
     fn a_step_that_never_ends_fails_at_the_time_limit_of_the_probe() {
@@ -176,7 +170,7 @@ mod tests {
         let driver = Driver::new().expect("a driver can be made");
         let result = driver.block_on(log.run(ProbeStepKind::Rendezvous, Some(2), never));
         let failure = result.expect_err("the step never ends");
-        assert!(matches!(failure.error, ProbeStepError::OutOfTime), "{failure:?}");
+        assert!(matches!(failure.error, StepError::OutOfTime), "{failure:?}");
         let steps = log.steps.lock();
         assert_eq!(steps.len(), 1);
         assert_eq!((steps[0].number, steps[0].ok), (Some(2), false));
