@@ -81,6 +81,8 @@ mod marks;
 mod offline;
 #[path = "end_to_end/old_process.rs"]
 mod old_process;
+#[path = "end_to_end/onion_backends.rs"]
+mod onion_backends;
 #[path = "end_to_end/onionbalance.rs"]
 mod onionbalance;
 #[path = "end_to_end/points.rs"]

@@ -20,7 +20,7 @@ use serde_json::Value;
 pub struct Spec {
     /// In-process instances.
     pub instances: u16,
-    /// Backends of virtual port 80; none for the built-in page.
+    /// Backends of virtual port 80, as addresses or inline tables; none for the built-in page.
     pub backends: Vec<String>,
     /// arti's vanguard mode; `None` leaves RustBalance's default.
     pub vanguards: Option<&'static str>,
@@ -257,7 +257,9 @@ fn toml(lab: &Lab, spec: &Spec, dir: &Path) -> String {
     let target = if spec.backends.is_empty() {
         "hello = true".to_owned()
     } else {
-        format!("backends = {:?}", spec.backends)
+        let entry =
+            |text: &String| if text.starts_with('{') { text.clone() } else { format!("{text:?}") };
+        format!("backends = [{}]", Vec::from_iter(spec.backends.iter().map(entry)).join(", "))
     };
     let vanguards = match spec.vanguards {
         Some(mode) => format!("[arti.vanguards]\nmode = \"{mode}\"\n"),

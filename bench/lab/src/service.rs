@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use anyhow::{Context as _, Result};
 
 use crate::client::fresh_user;
+use crate::control::{Control, ControlAddress};
 use crate::measure::has_ended;
 use crate::node;
 use crate::wait::wait_until;
@@ -116,6 +117,14 @@ impl Lab {
 }
 
 impl OnionService {
+    /// Connect to its control port.
+    ///
+    /// # Errors
+    /// When tor does not answer.
+    pub fn control(&self) -> Result<Control> {
+        Control::connect(&ControlAddress::Tcp(([127, 0, 0, 1], self.control_port).into()))
+    }
+
     /// Wait until `client` gets any answer from it.
     ///
     /// # Errors

@@ -323,7 +323,7 @@ impl ControlCore {
     /// Get a Tor directory, give the stack to the data cores, and publish once the life cycle
     /// allows that.
     async fn publish(&self, stack: Arc<TorStack>) -> Result<(), String> {
-        let ProcessContext { components, config, resources, .. } = &*self.process;
+        let ProcessContext { components, config, .. } = &*self.process;
         let Components { bootstrap, stacks, registry, .. } = components;
         let note_progress = |progress| bootstrap.note_progress(progress);
         // Several stacks must use different guards. The task that separates them has to run as soon

@@ -36,6 +36,7 @@ use rustbalance_types::sync::Mutex;
 use tokio::sync::{mpsc, watch};
 
 use self::task::{CoreCircuits, OnionBackend, PoolTask};
+use crate::limits;
 
 /// The onion backends of a process.
 #[derive(Default)]
@@ -44,7 +45,7 @@ pub struct OnionBackends {
     backends: Mutex<HashMap<OnionTarget, Weak<OnionBackend>>>,
     /// Brings tasks to each data core. A queue has at most one task for each backend, and is closed
     /// while its core has no Tor stack.
-    cores: watch::Sender<BTreeMap<u16, mpsc::UnboundedSender<PoolTask>>>,
+    cores: watch::Sender<BTreeMap<u16, mpsc::Sender<PoolTask>>>,
 }
 
 impl std::fmt::Debug for OnionBackends {
@@ -56,7 +57,7 @@ impl std::fmt::Debug for OnionBackends {
 impl OnionBackends {
     /// Builds the circuits of the calling data core, for as long as the future is polled.
     pub async fn build_circuits(&self, core: u16, tor: &CircuitPool) {
-        let (sender, mut new_tasks) = mpsc::unbounded_channel();
+        let (sender, mut new_tasks) = mpsc::channel(limits::BACKEND_NEW_TASKS_MAX);
         self.cores.send_modify(|cores| drop(cores.insert(core, sender)));
         let mut tasks = FuturesUnordered::new();
         loop {
@@ -96,7 +97,7 @@ impl OnionBackends {
         let not_ready = || io::Error::new(io::ErrorKind::NotConnected, "not connected to Tor yet");
         let (core, queue) = chosen.ok_or_else(not_ready)?;
         let (circuits, task) = backend.circuits_of(core);
-        task.map_or(Ok(()), |task| queue.send(task)).map_err(|_| not_ready())?;
+        task.map_or(Ok(()), |task| queue.try_send(task)).map_err(|_| not_ready())?;
         Ok(circuits)
     }
 }

@@ -60,7 +60,8 @@ fn every_key_is_explained() {
     let more = format!(
         "[[service.remote]]\naddress = \"{onion}\"\n[[service.port]]\nvirtual = 81\nhello = true\n\
          [[service.port]]\nvirtual = 82\nallow_hostnames = [\"a.b\"]\nbackends = [{{ address = \
-         \"a.b:1\", connections_max = 1, lane = \"banned\", check = false }}, \"127.0.0.1:1\"]\n\
+         \"a.b:1\", connections_max = 1, lane = \"banned\", check = false }}, \"127.0.0.1:1\", \
+         {{ address = \"{onion}:1\", client_key = \"k\" }}]\n\
          [service.port.check]\npath = \"/\"\n[[listen]]\naddress = \"127.0.0.1:90\"\nvirtual = 80\n"
     );
     let limits = "dos_rate_per_second = 1\nstreams_per_circuit_per_second = 1\n\
@@ -214,7 +215,9 @@ fn write_table(table: &Table, out: &mut String) {
 fn write_inline(table: &Table, out: &mut String) {
     comment(&lines(table.about), out);
     let pair = |key: &Key| format!("{} = {}", key.name, key.default.value);
-    let pairs: Vec<String> = table.keys.iter().map(pair).collect();
+    // The sample's address is no onion service.
+    let keys = table.keys.iter().filter(|key| key.name != "client_key");
+    let pairs: Vec<String> = keys.map(pair).collect();
     let (address, others) = pairs.split_first().expect("a backend has an address");
     out.push_str("#\n");
     // An inline table has one line, which has no room for all keys.

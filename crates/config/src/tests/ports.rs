@@ -293,3 +293,17 @@ fn a_service_that_others_carry_needs_no_port() {
         assert!(sentence.contains("the service has no port"), "{sentence}");
     }
 }
+
+#[test]
+fn only_an_onion_backend_takes_a_client_key() {
+    let with_key = |address: &str| {
+        let table = format!("{{ address = \"{address}\", client_key = \"/b.auth_private\" }}");
+        MINIMAL.replace("\"127.0.0.1:80\"", &table)
+    };
+    let config = good(&with_key(&format!("{ONION}:81")));
+    let port = &config.services[0].ports[0];
+    assert_eq!(port.target.configs()[0].client_key, Some("/b.auth_private".into()));
+    assert_eq!(good(&explain(&config)).services[0].ports[0], *port);
+    let problems = super::problems(&with_key("127.0.0.1:80"));
+    assert!(problems[0].to_string().contains("the backend is no onion service"), "{problems:?}");
+}

@@ -156,6 +156,7 @@ impl<C: PoolCircuit> BackendPool<C> {
         let share = self.demand().div_ceil(target);
         let streams_max = match wait {
             _ if fresh >= target || self.circuits.len() >= 2 * self.circuits_max => usize::MAX,
+            StreamWait::NotYet if self.demand() <= limits::BACKEND_UNCROWDED_STREAMS => usize::MAX,
             StreamWait::NotYet => share.max(limits::BACKEND_CROWDED_STREAMS),
             StreamWait::Briefly => share,
             StreamWait::TooLong => usize::MAX,

@@ -14,8 +14,11 @@ pub(crate) const BACKEND_CORE_CIRCUITS: RangeInclusive<usize> = 4..=16;
 pub(crate) const BACKEND_CIRCUIT_STREAMS: usize = 2;
 
 /// A stream cannot change its circuit. So while further circuits are being built, a stream waits
-/// for one rather than join this many streams. A browser opens six, and never waits.
-pub(crate) const BACKEND_CROWDED_STREAMS: usize = 6;
+/// for one rather than join this many streams.
+pub(crate) const BACKEND_CROWDED_STREAMS: usize = 3;
+
+/// Up to this many streams of a core never wait for that. A browser opens as many.
+pub(crate) const BACKEND_UNCROWDED_STREAMS: usize = 6;
 
 /// The longest such wait.
 pub(crate) const BACKEND_CROWDED_MS_MAX: u64 = 4000;
@@ -79,6 +82,9 @@ pub(crate) const BACKEND_DESCRIPTOR_FRESH_SECONDS: u64 = 3600;
 
 /// An older descriptor is dropped: the usual `descriptor-lifetime`.
 pub(crate) const BACKEND_DESCRIPTOR_SECONDS_MAX: u64 = 3 * 3600;
+
+/// The backends whose first stream can wait for a core to start their task. A further stream fails.
+pub(crate) const BACKEND_NEW_TASKS_MAX: usize = 65_536;
 
 /// How often a core reviews its circuits to a backend.
 pub(crate) const BACKEND_REVIEW_MS: u64 = 1000;
