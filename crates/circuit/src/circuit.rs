@@ -16,11 +16,11 @@ use crate::buffer::BufferMemory;
 use crate::cell::{self, COMMAND_AT, Cell};
 use crate::congestion::CircuitWindow;
 use crate::crypto::{RelayLayer, VirtualHop};
-use crate::engine::Outgoing;
 use crate::event::{LinkKey, StreamKey};
 use crate::handshake::{Binding, Handshake};
 use crate::limits;
 use crate::message::{self, DATA_AT, DATA_BYTES_MAX, Message, command};
+use crate::outgoing::Outgoing;
 use crate::queue::CellQueue;
 use crate::stream::{EndedFlow, StreamState};
 

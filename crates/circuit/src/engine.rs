@@ -40,7 +40,6 @@ use rand::rngs::StdRng;
 pub use self::build::{BuildError, Rendezvous};
 use self::bulk::BulkQueue;
 pub use self::outbound::{BatchSize, LinkBatch};
-pub(crate) use self::outgoing::Outgoing;
 use self::overload::{BuildAllowance, LinkReview};
 use self::table::EngineTable;
 use crate::buffer::BufferMemory;
@@ -228,9 +227,9 @@ impl NativeEngine {
         self.events.pop_front()
     }
 
-    /// Returns the data of the next INTRODUCE2, INTRODUCE_ACK or RENDEZVOUS2, with its circuit. Call
-    /// this before [`NativeEngine::poll_event`], because [`EngineEvent::Closed`] makes the circuit's
-    /// key invalid.
+    /// Returns the data of the next INTRODUCE2, INTRODUCE_ACK or RENDEZVOUS2, with its circuit.
+    /// Call this before [`NativeEngine::poll_event`], because [`EngineEvent::Closed`] makes the
+    /// circuit's key invalid.
     pub fn poll_relay_message(&mut self) -> Option<(CircuitKey, Vec<u8>)> {
         self.relay_messages.pop_front()
     }

@@ -9,9 +9,9 @@
 //! `rustbalance_link` routes each cell by its circuit ID, on the core that owns the link.
 //!
 //! A [`NativeEngine`] builds circuits along the relays that its caller has chosen, joins each
-//! circuit with a client's circuit, and carries the client's streams. If a client or relay breaks
-//! the protocol, the engine closes only that circuit, with a [`CloseCause`].
-//! `rustbalance_tor::engine` drives the engine and does its I/O.
+//! circuit with a client's circuit, and carries the client's streams. It can also be the client of
+//! another service. If a client or relay breaks the protocol, the engine closes only that circuit,
+//! with a [`CloseCause`]. `rustbalance_tor::engine` drives the engine and does its I/O.
 
 mod answer;
 mod buffer;
@@ -24,6 +24,7 @@ mod event;
 pub mod handshake;
 pub mod limits;
 pub mod message;
+mod outgoing;
 mod parameters;
 mod pressure;
 mod queue;

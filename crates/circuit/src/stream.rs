@@ -39,8 +39,8 @@ pub(crate) struct StreamState {
     /// The reason why the stream can no longer receive or send; `None` while it is open.
     pub(crate) end: Option<StreamError>,
     /// Whether the caller has accepted the stream, which queues our CONNECTED. Until then we send
-    /// no signal, because C tor drops a SENDME or XOFF that arrives before CONNECTED. On an outgoing
-    /// circuit: whether the service's CONNECTED has come.
+    /// no signal, because C tor drops a SENDME or XOFF that arrives before CONNECTED. On an
+    /// outgoing circuit: whether the service's CONNECTED has come.
     pub(crate) is_accepted: bool,
     /// Whether the circuit withholds its SENDMEs because this stream has too much unread data (see
     /// [`StreamState::is_overfull`]).

@@ -31,7 +31,7 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use rustbalance_runtime::{CoreId, current_core, time};
 use rustbalance_tor::stack::CircuitPool;
-use rustbalance_types::stream::{OnionStream, OnionTarget, OpenOnion};
+use rustbalance_types::stream::{BackendOnion, OnionStream, OpenOnion};
 use rustbalance_types::sync::Mutex;
 use tokio::sync::{mpsc, watch};
 
@@ -42,7 +42,7 @@ use crate::limits;
 #[derive(Default)]
 pub struct OnionBackends {
     /// A backend lives as long as a core has a task for it.
-    backends: Mutex<HashMap<OnionTarget, Weak<OnionBackend>>>,
+    backends: Mutex<HashMap<BackendOnion, Weak<OnionBackend>>>,
     /// Brings tasks to each data core. A queue has at most one task for each backend, and is closed
     /// while its core has no Tor stack.
     cores: watch::Sender<BTreeMap<u16, mpsc::Sender<PoolTask>>>,
@@ -71,7 +71,7 @@ impl OnionBackends {
         }
     }
 
-    fn backend(&self, target: &OnionTarget) -> Arc<OnionBackend> {
+    fn backend(&self, target: &BackendOnion) -> Arc<OnionBackend> {
         let mut backends = self.backends.lock();
         if let Some(backend) = backends.get(target).and_then(Weak::upgrade) {
             return backend;
@@ -104,12 +104,12 @@ impl OnionBackends {
 
 #[async_trait]
 impl OpenOnion for OnionBackends {
-    async fn open_onion(&self, target: &OnionTarget, port: u16) -> io::Result<OnionStream> {
+    async fn open_onion(&self, target: &BackendOnion, port: u16) -> io::Result<OnionStream> {
         let backend = self.backend(target);
         stream::open(&backend, || self.circuits(&backend), port).await
     }
 
-    fn has_circuit(&self, target: &OnionTarget) -> bool {
+    fn has_circuit(&self, target: &BackendOnion) -> bool {
         let backend = self.backends.lock().get(target).and_then(Weak::upgrade);
         let circuits = backend.zip(data_core()).and_then(|(backend, core)| backend.running(core));
         circuits.is_some_and(|circuits| circuits.pool.lock().has_circuit(time::cached_now()))

@@ -9,7 +9,8 @@
 //!                                     the untried points <-- first byte <-- stream <-----'
 //! ```
 //!
-//! Its circuits have the lowest priority under the rate limit, below those of this process's clients.
+//! Its circuits have the lowest priority under the rate limit, below those of this process's
+//! clients.
 
 mod hsdirs;
 mod instance;

@@ -276,8 +276,9 @@ impl ServiceProxy {
     /// Serve one stream to its end, on the calling core, and return how it ended.
     ///
     /// Backends are tried one after another until one accepts, for
-    /// [`limits::BACKEND_ATTEMPTS_SECONDS_MAX`] at most; only then is the stream accepted, unless it
-    /// goes to an onion service that answers. The crate's documentation says which END a client gets otherwise.
+    /// [`limits::BACKEND_ATTEMPTS_SECONDS_MAX`] at most; only then is the stream accepted, unless
+    /// it goes to an onion service that answers. The crate's documentation says which END a client
+    /// gets otherwise.
     pub async fn serve(
         self: Arc<ServiceProxy>,
         incoming: impl IncomingStream,

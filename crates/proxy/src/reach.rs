@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use rustbalance_runtime::kernel_socket::KernelSocket;
 use rustbalance_runtime::{self as runtime, net};
-use rustbalance_types::stream::{Apart, CircuitId, OnionTarget, OpenOnion};
+use rustbalance_types::stream::{Apart, BackendOnion, CircuitId, OpenOnion};
 use rustbalance_types::sync::RwLock;
 use socket2::{SockAddr, Socket, Type};
 
@@ -71,7 +71,7 @@ pub(crate) enum BackendPath {
 #[derive(Debug)]
 pub(crate) struct OnionPath {
     /// A reload may change its `client_key`.
-    target: RwLock<Arc<OnionTarget>>,
+    target: RwLock<Arc<BackendOnion>>,
     port: u16,
     /// Opens the streams; with `None`, every connection fails.
     opener: Option<Arc<dyn OpenOnion>>,
@@ -112,7 +112,7 @@ impl BackendPath {
             }
             BackendAddress::Handler(name) => BackendPath::Handler(reach.handlers.get(name)),
             BackendAddress::Onion { host, port } => BackendPath::Onion(OnionPath {
-                target: RwLock::new(Arc::new(OnionTarget {
+                target: RwLock::new(Arc::new(BackendOnion {
                     host: host.clone(),
                     client_key: None,
                     isolation,

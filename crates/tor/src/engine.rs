@@ -20,6 +20,7 @@ mod error;
 mod guard_choice;
 mod held_link;
 mod observer;
+mod outgoing;
 mod path_bias;
 mod paths;
 mod planner;

@@ -227,7 +227,7 @@ pub struct OnionStream {
 
 /// Another onion service, as a backend. Only streams with equal targets share a circuit.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct OnionTarget {
+pub struct BackendOnion {
     /// `<56 characters>.onion`.
     pub host: String,
     /// The file with the key of an authorized client, if the service is private.
@@ -245,10 +245,10 @@ pub trait OpenOnion: std::fmt::Debug + Send + Sync {
     /// # Errors
     /// When the Tor client is not ready yet, or the service cannot be reached or refuses the
     /// stream. The text names neither the service nor a relay.
-    async fn open_onion(&self, target: &OnionTarget, port: u16) -> io::Result<OnionStream>;
+    async fn open_onion(&self, target: &BackendOnion, port: u16) -> io::Result<OnionStream>;
 
     /// Whether the calling core has a circuit to `target` that answers.
-    fn has_circuit(&self, target: &OnionTarget) -> bool;
+    fn has_circuit(&self, target: &BackendOnion) -> bool;
 
     /// Wait until the Tor client is ready. Before that, a failure of `open_onion` does not mean
     /// that the other service is down.

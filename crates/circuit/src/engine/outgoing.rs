@@ -16,31 +16,9 @@ use crate::congestion::CircuitWindow;
 use crate::crypto::VirtualHop;
 use crate::event::{CircuitKey, CloseCause, StreamError, StreamKey};
 use crate::message::{Message, command, reason};
+use crate::outgoing::Outgoing;
 use crate::parameters::Parameters;
 use crate::stream::StreamState;
-
-/// The further state of an outgoing circuit. No stream ID is used twice, so a late message cannot
-/// reach another visitor's stream.
-pub(crate) struct Outgoing {
-    /// The IDs follow each other from a random start, as in C tor and arti.
-    id_offset: u16,
-    begun_streams: u16,
-    /// Wraps around.
-    received_cells: u32,
-}
-
-impl Outgoing {
-    fn next_id(&mut self) -> Option<u16> {
-        let index = self.begun_streams;
-        self.begun_streams = index.checked_add(1)?;
-        Some(((u32::from(self.id_offset) + u32::from(index)) % u32::from(u16::MAX)) as u16 + 1)
-    }
-
-    fn has_used(&self, id: u16) -> bool {
-        let ids = u32::from(u16::MAX);
-        (u32::from(id) - 1 + ids - u32::from(self.id_offset)) % ids < u32::from(self.begun_streams)
-    }
-}
 
 impl NativeEngine {
     /// Send the last relay an ESTABLISH_RENDEZVOUS. The event `Established` or `Closed` follows,
@@ -86,8 +64,7 @@ impl NativeEngine {
         let arrival = ClientArrival { at: now, effort: 0 };
         let mut service =
             Client::new(circuit.id, hop, CircuitWindow::new(parameters), 0, arrival, now);
-        service.outgoing =
-            Some(Box::new(Outgoing { id_offset, begun_streams: 0, received_cells: 0 }));
+        service.outgoing = Some(Box::new(Outgoing::new(id_offset)));
         circuit.client = Some(Box::new(service));
         Ok(())
     }

@@ -12,7 +12,7 @@ use rustbalance_tor::attempts::CircuitAttempts;
 use rustbalance_tor::stack::CircuitPool;
 use rustbalance_tor::turns::Purpose;
 use rustbalance_types::secret::SecretBytes;
-use rustbalance_types::stream::OnionTarget;
+use rustbalance_types::stream::BackendOnion;
 use rustbalance_types::sync::Mutex;
 use rustbalance_vault::client_keys::read_private;
 use tor_hscrypto::time::TimePeriod;
@@ -35,10 +35,10 @@ pub(super) struct BackendDescriptor {
 
 /// The lock is held during a fetch, so that one fetch serves all attempts.
 #[derive(Default)]
-pub(super) struct DescriptorCache(tokio::sync::Mutex<FetchedDescriptor>);
+pub(super) struct DescriptorCache(tokio::sync::Mutex<KeptDescriptor>);
 
 #[derive(Default)]
-struct FetchedDescriptor {
+struct KeptDescriptor {
     /// With the time of its fetch.
     kept: Option<(Arc<BackendDescriptor>, Instant)>,
     /// When the last fetch ended, and its error.
@@ -67,7 +67,7 @@ impl DescriptorCache {
     pub(super) async fn get(
         &self,
         tor: &CircuitPool,
-        target: &OnionTarget,
+        target: &BackendOnion,
         is_doubted: bool,
     ) -> Result<Arc<BackendDescriptor>, StepError> {
         let mut cache = self.0.lock().await;
@@ -92,7 +92,7 @@ impl DescriptorCache {
     }
 }
 
-impl FetchedDescriptor {
+impl KeptDescriptor {
     fn note_fetch(
         &mut self,
         fetched: Result<(HsDesc, ReadKeys), StepError>,
@@ -119,7 +119,7 @@ impl FetchedDescriptor {
 }
 
 /// Asks the HSDirs in random order, as clients do. The next is asked when one fails or is late.
-async fn fetch(tor: &CircuitPool, target: &OnionTarget) -> Result<(HsDesc, ReadKeys), StepError> {
+async fn fetch(tor: &CircuitPool, target: &BackendOnion) -> Result<(HsDesc, ReadKeys), StepError> {
     let onion = target.host.parse().map_err(|_| StepError::NoHsdir)?;
     let ((keys, mut hsdirs), _) = locate(tor, onion, read_key(target).await?)?;
     hsdirs.shuffle(&mut rand::rng());
@@ -144,7 +144,7 @@ async fn fetch(tor: &CircuitPool, target: &OnionTarget) -> Result<(HsDesc, ReadK
 }
 
 /// Reads the key for each fetch, so that a new file needs no restart.
-async fn read_key(target: &OnionTarget) -> Result<Option<SecretBytes<32>>, StepError> {
+async fn read_key(target: &BackendOnion) -> Result<Option<SecretBytes<32>>, StepError> {
     let Some(path) = target.client_key.clone() else { return Ok(None) };
     let read = move || read_private(&path).map(|key| SecretBytes::copied_from(&key));
     match blocking::spawn(read).await {

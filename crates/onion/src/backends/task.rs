@@ -20,7 +20,7 @@ use rustbalance_tor::stack::CircuitPool;
 use rustbalance_tor::turns::Purpose;
 use rustbalance_types::clock;
 use rustbalance_types::probe_report::ProbeStepKind;
-use rustbalance_types::stream::OnionTarget;
+use rustbalance_types::stream::BackendOnion;
 use rustbalance_types::sync::Mutex;
 use tokio::sync::Notify;
 
@@ -34,7 +34,7 @@ use crate::puzzle::v1;
 
 /// What the cores share of one backend.
 pub(super) struct OnionBackend {
-    target: OnionTarget,
+    target: BackendOnion,
     /// The circuits of each core that has a task.
     cores: Mutex<BTreeMap<u16, Arc<CoreCircuits>>>,
     /// The core that had the last visitor. Streams write it, and health checks read it.
@@ -70,7 +70,7 @@ impl PoolCircuit for Arc<OutgoingCircuit> {
 }
 
 impl OnionBackend {
-    pub(super) fn new(target: OnionTarget) -> OnionBackend {
+    pub(super) fn new(target: BackendOnion) -> OnionBackend {
         OnionBackend {
             target,
             cores: Mutex::default(),

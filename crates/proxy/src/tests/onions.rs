@@ -7,7 +7,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use rustbalance_status::BackendState;
 use rustbalance_types::counters::InstanceCounters;
-use rustbalance_types::stream::{EndReason, OnionStream, OnionTarget, OpenOnion};
+use rustbalance_types::stream::{BackendOnion, EndReason, OnionStream, OpenOnion};
 use rustbalance_types::sync::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use tokio::sync::watch;
@@ -21,7 +21,7 @@ use crate::reach::Reach;
 use crate::{ServiceProxy, StreamOutcome, health};
 
 /// Streams that were asked for: to where, shared with which others, and the service's end.
-type Asked = (String, OnionTarget, DuplexStream);
+type Asked = (String, BackendOnion, DuplexStream);
 
 /// Gives the caller one end of a pipe; with `true`, there is no Tor yet.
 #[derive(Debug, Default)]
@@ -54,11 +54,11 @@ impl OpenOnion for Pipes {
         let _ = self.1.subscribe().wait_for(|late| !late).await;
     }
 
-    fn has_circuit(&self, _: &OnionTarget) -> bool {
+    fn has_circuit(&self, _: &BackendOnion) -> bool {
         true
     }
 
-    async fn open_onion(&self, target: &OnionTarget, port: u16) -> io::Result<OnionStream> {
+    async fn open_onion(&self, target: &BackendOnion, port: u16) -> io::Result<OnionStream> {
         if port == 1 {
             return Err(io::Error::other("the service refuses"));
         }

@@ -4,8 +4,6 @@
 //! A handle calls the engine through the core's [`EngineDriver`]. The driver puts the engine's
 //! events for a circuit into that circuit's [`CircuitInbox`], where the tasks wait for them.
 
-mod outgoing;
-
 use std::collections::VecDeque;
 use std::io;
 use std::pin::Pin;
@@ -65,8 +63,8 @@ pub type RefusalCounter = Arc<dyn Fn() + Send + Sync>;
 
 /// A handle to a circuit of the engine. Dropping the handle closes the circuit.
 pub struct NativeCircuit {
-    driver: Arc<EngineDriver>,
-    key: CircuitKey,
+    pub(super) driver: Arc<EngineDriver>,
+    pub(super) key: CircuitKey,
     inbox: Arc<CircuitInbox>,
     /// The link to the circuit's first hop, which stays open while this reference exists.
     pub(super) link: Arc<HeldLink>,
@@ -80,11 +78,11 @@ pub struct NativeCircuit {
 /// was already ended.
 pub struct NativeStream {
     /// The stream keeps its circuit open.
-    circuit: Arc<NativeCircuit>,
-    key: StreamKey,
-    port: u16,
+    pub(super) circuit: Arc<NativeCircuit>,
+    pub(super) key: StreamKey,
+    pub(super) port: u16,
     /// Whether our END for this stream is queued.
-    is_ended: bool,
+    pub(super) is_ended: bool,
 }
 
 impl CircuitInbox {
@@ -335,7 +333,7 @@ impl NativeStream {
 
     /// Run `call`, which reads or writes the stream. If the stream is blocked, register the task as
     /// the waiter of this `side`, and return `Pending`.
-    fn poll_engine<T>(
+    pub(super) fn poll_engine<T>(
         &self,
         side: StreamSide,
         cx: &mut Context<'_>,

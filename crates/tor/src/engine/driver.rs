@@ -2,9 +2,9 @@
 //! to links, timers and wakers.
 //!
 //! Circuits and streams call the engine directly, under a lock that another core takes only for a
-//! health check of an onion backend. The engine sends and receives a link's cells through a *port* (`LinkPort`). One task, *the driver's task*,
-//! moves batches of cells between the engine and its ports. When several streams are woken
-//! together, that task runs after all of them have written.
+//! health check of an onion backend. The engine sends and receives a link's cells through a *port*
+//! (`LinkPort`). One task, *the driver's task*, moves batches of cells between the engine and its
+//! ports. When several streams are woken together, that task runs after all of them have written.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};

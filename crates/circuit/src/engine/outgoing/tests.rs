@@ -1,11 +1,9 @@
 //! An engine as the client of another engine, with no relay between them.
 
-use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use rustbalance_types::clock;
 
-use super::Outgoing;
 use crate::cell::{CELL_BYTES, COMMAND_AT};
 use crate::circuit::Circuit;
 use crate::crypto::CipherBackend;
@@ -198,19 +196,5 @@ fn a_service_that_breaks_the_protocol_loses_the_circuit() {
         joined.service.send(&mut joined.client, joined.now);
         let closed = EngineEvent::Closed(joined.client.circuit, cause);
         assert!(joined.client.events().contains(&closed), "{command}");
-    }
-}
-
-#[test]
-fn each_stream_id_but_zero_is_used_once_from_any_start() {
-    for id_offset in [0, 1, 40_000, u16::MAX - 1] {
-        let mut outgoing = Outgoing { id_offset, begun_streams: 0, received_cells: 0 };
-        let mut ids = BTreeSet::new();
-        while let Some(id) = outgoing.next_id() {
-            assert!(id != 0 && ids.insert(id) && outgoing.has_used(id), "{id}");
-            let next = id % u16::MAX + 1;
-            assert_eq!(outgoing.has_used(next), ids.contains(&next), "{next}");
-        }
-        assert_eq!(ids.len(), usize::from(u16::MAX));
     }
 }

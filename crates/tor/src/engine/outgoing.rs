@@ -7,9 +7,8 @@ use rustbalance_circuit::{BuildError, StreamError};
 use rustbalance_runtime::time;
 use tor_netdir::params::NetParameters;
 
-use super::{NativeCircuit, NativeStream};
-use crate::engine::driver::StreamSide;
-use crate::engine::{NativeError, relays};
+use super::driver::StreamSide;
+use super::{NativeCircuit, NativeError, NativeStream, relays};
 
 impl NativeCircuit {
     /// Make the last relay a rendezvous point, and wait for RENDEZVOUS_ESTABLISHED.
