@@ -217,6 +217,7 @@ fn assert_none_lost(direction: &str, loads: Vec<OpenLoop>) {
     let requests: Vec<_> = loads.into_iter().flat_map(OpenLoop::finish).collect();
     let lost: Vec<_> = requests.iter().filter(|request| request.result.is_err()).collect();
     let longest = requests.iter().map(|request| request.ended - request.begun).max();
+    let longest = longest.unwrap_or_default();
     let count = requests.len();
     println!("{direction}: {} of {count} visitors lost; longest wait {longest:.1?}", lost.len());
     assert!(lost.is_empty(), "{lost:?}");

@@ -93,7 +93,7 @@ impl Container {
             output += &String::from_utf8_lossy(&buffer[..length]).replace('\r', "");
             if output.ends_with("[y/N] ") {
                 writeln!(keyboard, "y").expect("the command waits");
-            } else if output.ends_with("assphrase: ") || output.ends_with("Once more: ") {
+            } else if asks_for_passphrase(output.rsplit('\n').next().unwrap_or_default()) {
                 writeln!(keyboard, "{PASSPHRASE}").expect("the command waits");
             }
         }
@@ -112,6 +112,11 @@ impl Container {
         let children = format!("/proc/{0}/task/{0}/children", self.unshare.as_ref()?.id());
         std::fs::read_to_string(children).ok()?.split_whitespace().next().map(str::to_owned)
     }
+}
+
+fn asks_for_passphrase(line: &str) -> bool {
+    let names_file = line.starts_with("Passphrase of ") && line.ends_with(": ");
+    names_file || line.ends_with("assphrase: ") || line.ends_with("Once more: ")
 }
 
 impl Drop for Container {
