@@ -305,5 +305,5 @@ fn only_an_onion_backend_takes_a_client_key() {
     assert_eq!(port.target.configs()[0].client_key, Some("/b.auth_private".into()));
     assert_eq!(good(&explain(&config)).services[0].ports[0], *port);
     let problems = super::problems(&with_key("127.0.0.1:80"));
-    assert!(problems[0].to_string().contains("the backend is no onion service"), "{problems:?}");
+    assert!(problems[0].reason == "the backend is no onion service", "{problems:?}");
 }
