@@ -70,7 +70,9 @@ pub enum ImportError {
 /// [`ImportError`].
 pub fn parse(bytes: &[u8]) -> Result<(MasterKey, Option<KeyFormat>), ImportError> {
     stack::wiped(|| {
-        let Some(decoded) = encoding::decode(bytes) else { return parse_decoded(bytes) };
+        // 32 characters are too few to encode a key, so they are judged as a seed.
+        let decoded = encoding::decode(bytes).filter(|_| bytes.len() != 32);
+        let Some(decoded) = decoded else { return parse_decoded(bytes) };
         if let Ok(seed) = <&[u8; 32]>::try_from(&decoded[..]) {
             check_unambiguous(seed)?;
         }
