@@ -18,10 +18,8 @@ use crate::cost::{BUSY, Tree};
 use crate::sample::{Summary, Values};
 use crate::suites::far::side_by_side;
 
-/// The file that the visitors fetch again and again while the load is new.
-const SHORT_BYTES: usize = 100_000;
-/// The file that they fetch after that.
-const LONG_BYTES: usize = 32_000_000;
+/// The file that the visitors download.
+const FILE_BYTES: usize = 32_000_000;
 /// The pause of a visitor whose download has failed.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
@@ -32,23 +30,19 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 pub(super) fn measure(stage: &Stage, chain: &Chain) -> Result<Values> {
     let level = stage.level;
     let (downloads, readers) = level.pick((2, 1), (16, 4), (16, 4));
-    let [short_time, slow_start, window] =
-        level.pick([1, 1, 1], [10, 10, 15], [10, 10, 30]).map(Duration::from_secs);
-    let files = [stage.file(SHORT_BYTES)?, stage.file(LONG_BYTES)?];
+    let [slow_start, window] = level.pick([1, 1], [15, 15], [15, 30]).map(Duration::from_secs);
+    let file = &stage.file(FILE_BYTES)?;
     let visitors = stage.visitors(chain, downloads + readers)?;
     let (downloaders, readers) = visitors.split_at(downloads);
     let calm_ms = page_time(stage, readers, Duration::from_secs(level.pick(0, 2, 4)));
     let [bytes, failed] = [0, 0].map(AtomicUsize::new);
     let is_over = AtomicBool::new(false);
-    let begun = Instant::now();
     let download = |visitor: &Visitor| {
         let goes_on = |count| {
             bytes.fetch_add(count, Relaxed);
             !is_over.load(Relaxed)
         };
         while !is_over.load(Relaxed) {
-            // A stream keeps its circuit, so the long ones begin when the front end knows the load.
-            let file = &files[usize::from(begun.elapsed() >= short_time)];
             match visitor.fetch_while(file, goes_on) {
                 Err(error) if error.is::<WrongByte>() => return Err(error),
                 Err(_) => {
@@ -62,7 +56,7 @@ pub(super) fn measure(stage: &Stage, chain: &Chain) -> Result<Values> {
     };
     std::thread::scope(|scope| {
         let downloading = scope.spawn(|| side_by_side(downloaders, download));
-        sleep(short_time + slow_start);
+        sleep(slow_start);
         let reading = scope.spawn(|| page_time(stage, readers, window));
         let values = count(stage, chain, &bytes, window);
         let page_ms = reading.join().expect("no visitor panics");
