@@ -69,6 +69,10 @@ pub const AFTER_XOFF_BYTES_MAX: usize = 1024 * 1024;
 /// one second has fewer cells than this in flight.
 pub const IN_FLIGHT_CELLS_MAX: u16 = 8192;
 
+/// The same for all ended streams of a circuit to another service together. Further cells could
+/// signal to a guard, and no visitor would see them.
+pub(crate) const LATE_CELLS_MAX: u32 = 16 * IN_FLIGHT_CELLS_MAX as u32;
+
 /// For this long after our END, the client's cells for the stream are silently dropped, provided
 /// that they would have been valid on the open stream. A later cell closes the circuit, except
 /// for a SENDME or XON that the client owes for data that it had not read.

@@ -77,6 +77,10 @@ pub(crate) const STEMS_SPARE: usize = 2;
 /// built.
 pub(crate) const STEMS_MAX: usize = 128;
 
+/// The stems that a circuit to another service may use up until one ends at a relay that can be a
+/// rendezvous point.
+pub(crate) const RENDEZVOUS_STEM_DRAWS_MAX: usize = 4;
+
 /// A core builds new stems once this many are missing, or a quarter of the stems that it wants
 /// ready, whichever is fewer. It waits for that because builds that start together share writes and
 /// wake-ups.

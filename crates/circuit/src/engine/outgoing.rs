@@ -124,7 +124,7 @@ impl NativeEngine {
         let Some(outgoing) = &mut service.outgoing else { return Ok(()) };
         outgoing.received_cells = outgoing.received_cells.wrapping_add(1);
         let Some(&Slot::Open(key)) = service.slots.get(&message.stream) else {
-            return outgoing.has_used(message.stream).then_some(()).ok_or(CloseCause::NoStream);
+            return outgoing.note_late_cell().then_some(()).ok_or(CloseCause::NoStream);
         };
         let Some(stream) = self.streams.get_mut(key.0) else { return Ok(()) };
         match (message.command, stream.is_accepted) {
@@ -150,6 +150,7 @@ impl NativeEngine {
         mark_ended(key, stream, StreamError::Closed(CloseCause::Memory), &mut self.events);
         if was_open {
             service.stream_count -= 1;
+            service.outgoing.iter_mut().for_each(|outgoing| outgoing.note_ended());
             service.remove_slot(stream.id, &mut self.memory);
             let end = Message { command: command::END, stream: stream.id, data: &[reason::MISC] };
             service.queue_message(&end, &mut self.memory);

@@ -215,7 +215,8 @@ impl NativeEngine {
         let Some(client) = client(&mut self.circuits, stream.circuit) else { return };
         let end = Message { command: command::END, stream: stream.id, data: &[reason] };
         client.queue_message(&end, &mut self.memory);
-        if client.outgoing.is_some() {
+        if let Some(outgoing) = &mut client.outgoing {
+            outgoing.note_ended();
             return client.remove_slot(stream.id, &mut self.memory);
         }
         let until = now + Duration::from_secs(limits::HALF_CLOSED_SECONDS);

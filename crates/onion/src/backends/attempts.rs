@@ -1,5 +1,6 @@
 //! Decides when the next attempt at a circuit to one backend may begin, for all cores and without
-//! I/O. A *setback* is an attempt that is late, or fails before it is late.
+//! I/O. A *setback* is an attempt that is late, or fails before it is late. Attempts that have
+//! begun side by side are one setback, since none of them could learn from the others.
 
 use std::time::{Duration, Instant};
 
@@ -8,13 +9,21 @@ use crate::limits;
 const INTERVAL: Duration = Duration::from_millis(limits::BACKEND_ATTEMPT_INTERVAL_MS);
 
 pub(super) struct AttemptRecord {
+    successes: u64,
     /// Since the last success.
     pub(super) setbacks: u32,
-    /// Since the last success.
-    pub(super) failures: u32,
+    /// Whether streams should no longer wait for the backend.
+    is_unreachable: bool,
     began_at: Instant,
     /// When the whole burst is allowed again.
     refilled_at: Instant,
+}
+
+/// What was known when an attempt began.
+#[derive(Clone, Copy)]
+pub(super) struct BegunAttempt {
+    successes: u64,
+    pub(super) setbacks: u32,
 }
 
 /// The state of the core that asks for an attempt.
@@ -26,16 +35,22 @@ pub(super) struct AskingCore {
 
 impl AttemptRecord {
     pub(super) fn new(now: Instant) -> AttemptRecord {
-        AttemptRecord { setbacks: 0, failures: 0, began_at: now, refilled_at: now }
+        AttemptRecord {
+            successes: 0,
+            setbacks: 0,
+            is_unreachable: false,
+            began_at: now,
+            refilled_at: now,
+        }
     }
 
-    /// Whether an attempt may begin; if so, it is counted. After a setback a core makes one timely
+    /// Counts an attempt, unless none may begin now. After a setback a core makes one timely
     /// attempt at a time, since more would not help.
-    pub(super) fn begin(&mut self, core: AskingCore, now: Instant) -> bool {
-        let pause_seconds = if self.is_unreachable() && !core.has_waiting_stream {
+    pub(super) fn begin(&mut self, core: AskingCore, now: Instant) -> Option<BegunAttempt> {
+        let pause_seconds = if self.is_unreachable && !core.has_waiting_stream {
             limits::BACKEND_UNWANTED_PAUSE_SECONDS
         } else {
-            let further = (self.setbacks + 1).saturating_sub(limits::BACKEND_SETBACKS_FOR_FETCH);
+            let further = self.setbacks.saturating_sub(limits::BACKEND_SETBACKS_FOR_FETCH - 1);
             u64::from(further).min(limits::BACKEND_PAUSE_SECONDS_MAX)
         };
         let is_paused =
@@ -45,19 +60,29 @@ impl AttemptRecord {
             || (self.setbacks > 0 && core.has_timely_attempt)
             || refilled_at > now + INTERVAL * limits::BACKEND_ATTEMPTS_BURST
         {
-            return false;
+            return None;
         }
         (self.began_at, self.refilled_at) = (now, refilled_at);
-        true
+        Some(BegunAttempt { successes: self.successes, setbacks: self.setbacks })
     }
 
     pub(super) fn note_success(&mut self) {
-        (self.setbacks, self.failures) = (0, 0);
+        (self.successes, self.setbacks, self.is_unreachable) = (self.successes + 1, 0, false);
     }
 
-    /// Whether streams should no longer wait for the backend.
-    pub(super) fn is_unreachable(&self) -> bool {
-        self.failures >= limits::BACKEND_FAILURES_MAX
+    pub(super) fn note_setback(&mut self, attempt: BegunAttempt) {
+        if attempt.successes == self.successes {
+            self.setbacks = self.setbacks.max(attempt.setbacks.saturating_add(1));
+        }
+    }
+
+    /// Records a failure, and returns whether the waiting streams should give up. `is_final` says
+    /// that the next attempt would fail too.
+    pub(super) fn note_failure(&mut self, attempt: BegunAttempt, is_final: bool) -> bool {
+        let is_current = attempt.successes == self.successes;
+        let is_last = attempt.setbacks >= limits::BACKEND_ATTEMPTS_MAX - 1;
+        self.is_unreachable |= is_current && is_last;
+        is_current && (is_last || is_final)
     }
 }
 
@@ -75,10 +100,12 @@ mod tests {
         let mut record = AttemptRecord::new(start);
         let core = AskingCore { has_timely_attempt: false, has_waiting_stream };
         let is_made = |tick: &u64| {
-            let is_made = record.begin(core, start + Duration::from_millis(*tick));
-            record.setbacks += u32::from(is_made && !succeeds);
-            record.failures = record.setbacks;
-            is_made
+            let attempt = record.begin(core, start + Duration::from_millis(*tick));
+            if let Some(attempt) = attempt.filter(|_| !succeeds) {
+                record.note_setback(attempt);
+                record.note_failure(attempt, false);
+            }
+            attempt.is_some()
         };
         (0..600_000).filter(is_made).count()
     }
@@ -91,14 +118,18 @@ mod tests {
     }
 
     #[test]
-    fn attempts_run_side_by_side_only_without_a_setback() {
+    fn attempts_side_by_side_are_one_setback_and_none_after_a_success() {
         let now = clock::now();
         let mut record = AttemptRecord::new(now);
         let core = AskingCore { has_timely_attempt: true, has_waiting_stream: true };
-        assert!(record.begin(core, now));
-        record.setbacks = 1;
-        assert!(!record.begin(core, now));
+        let attempts = [(); 16].map(|()| record.begin(core, now).expect("the burst has room"));
+        for attempt in attempts {
+            record.note_setback(attempt);
+            assert!(!record.note_failure(attempt, false));
+        }
+        assert!(record.setbacks == 1 && record.begin(core, now).is_none());
         record.note_success();
-        assert!(record.begin(core, now));
+        record.note_setback(attempts[0]);
+        assert!(!record.note_failure(attempts[0], true) && record.begin(core, now).is_some());
     }
 }

@@ -1,15 +1,16 @@
 //! The circuits of one core to one backend, without I/O: how many are wanted, which one a stream
 //! gets, and when one is closed.
 //!
-//! ```text
-//!   fresh --age--> outdated --no stream for a minute--> closed
-//!     ^  \            |
-//!     |   '-> silent <'        a BEGIN waits, and nothing comes
-//!     '-------'  '--a minute--> closed
-//! ```
+//! | a circuit is | if | it gets streams |
+//! |---|---|---|
+//! | fresh | it is none of the others | yes |
+//! | outdated | it has reached its age | until it is replaced |
+//! | replaced | it is outdated, and enough circuits are fresh or newer | only without another |
+//! | doubted | another has fallen silent, and this one was not heard since | only without another |
+//! | silent | a BEGIN waits, and nothing comes | no |
 //!
-//! Only fresh circuits count towards the wanted number. An outdated one gets streams until it is
-//! replaced, and a silent one gets none.
+//! Only fresh circuits count towards the wanted number. So when a backend freezes, the first silent
+//! circuit starts the search for its successor, however many idle circuits there are.
 
 use std::time::{Duration, Instant};
 
@@ -29,6 +30,8 @@ pub(super) struct BackendPool<C> {
     pub(super) timely_attempts: usize,
     /// The streams that wait for a circuit.
     pub(super) waiting: usize,
+    /// When the last circuit to fall silent was asked.
+    doubted_since: Option<Instant>,
     /// When a stream last asked for a circuit.
     used_at: Instant,
     /// Whether the pool's task has ended. A stream then needs a new pool.
@@ -41,8 +44,11 @@ struct PooledCircuit<C> {
     /// Open, or being opened.
     streams: usize,
     unanswered_begins: usize,
-    /// When something last came from the service, or the oldest waiting BEGIN was sent.
+    /// When something last came from the service.
     heard_at: Instant,
+    /// When the BEGINs began to wait.
+    asked_at: Instant,
+    standing: CircuitStanding,
     received_cells: Option<u32>,
     /// The time that the last BEGIN took.
     round_trip: Duration,
@@ -51,6 +57,17 @@ struct PooledCircuit<C> {
     used_at: Instant,
     /// Whether a BEGIN has failed without an answer, so that the next would too.
     is_spent: bool,
+}
+
+/// The state of a circuit at the last [`BackendPool::judge`], the best first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum CircuitStanding {
+    Fresh,
+    Outdated,
+    Replaced,
+    Doubted,
+    /// Silent, spent or closed.
+    Unusable,
 }
 
 /// How long a stream has waited for a circuit.
@@ -90,15 +107,15 @@ impl<C: PoolCircuit> PooledCircuit<C> {
         if self.unanswered_begins == 0 {
             return Duration::ZERO;
         }
-        now.saturating_duration_since(self.heard_at)
+        now.saturating_duration_since(self.heard_at.max(self.asked_at))
+    }
+
+    fn is_silent(&self, now: Instant) -> bool {
+        self.silence(now) >= self.late_after()
     }
 
     fn is_usable(&self, now: Instant) -> bool {
-        !self.is_spent && self.silence(now) < self.late_after() && self.circuit.is_open()
-    }
-
-    fn is_fresh(&self, now: Instant) -> bool {
-        now < self.outdated_at && self.is_usable(now)
+        !self.is_spent && !self.is_silent(now) && self.circuit.is_open()
     }
 }
 
@@ -116,14 +133,37 @@ impl<C: PoolCircuit> BackendPool<C> {
             circuits_max: *limits::BACKEND_CORE_CIRCUITS.start(),
             timely_attempts: 0,
             waiting: 0,
+            doubted_since: None,
             used_at: now,
             is_ended: false,
         }
     }
 
+    /// Gives each circuit its standing. Call it before [`Self::wants_attempt`] and [`Self::take`].
+    pub(super) fn judge(&mut self, now: Instant) {
+        let silent = self.circuits.iter().filter(|pooled| pooled.is_silent(now));
+        let asked_at = silent.map(|pooled| pooled.heard_at.max(pooled.asked_at)).max();
+        self.doubted_since = self.doubted_since.max(asked_at);
+        for pooled in &mut self.circuits {
+            pooled.standing = if !pooled.is_usable(now) {
+                CircuitStanding::Unusable
+            } else if Some(pooled.heard_at) < self.doubted_since {
+                CircuitStanding::Doubted
+            } else if now >= pooled.outdated_at {
+                CircuitStanding::Outdated
+            } else {
+                CircuitStanding::Fresh
+            };
+        }
+        let missing = self.target(now).saturating_sub(self.fresh_count());
+        let newest_first = self.circuits.iter_mut().rev();
+        let outdated = newest_first.filter(|pooled| pooled.standing == CircuitStanding::Outdated);
+        outdated.skip(missing).for_each(|pooled| pooled.standing = CircuitStanding::Replaced);
+    }
+
     /// Whether another attempt should begin. `attempts` counts the running ones, also if late.
     pub(super) fn wants_attempt(&self, attempts: usize, now: Instant) -> bool {
-        self.fresh_count(now) + self.timely_attempts < self.target(now)
+        self.fresh_count() + self.timely_attempts < self.target(now)
             && self.circuits.len() + attempts < 2 * self.circuits_max
     }
 
@@ -135,6 +175,8 @@ impl<C: PoolCircuit> BackendPool<C> {
             streams: 0,
             unanswered_begins: 0,
             heard_at: now,
+            asked_at: now,
+            standing: CircuitStanding::Fresh,
             received_cells: None,
             round_trip: Duration::ZERO,
             outdated_at,
@@ -143,8 +185,10 @@ impl<C: PoolCircuit> BackendPool<C> {
         });
     }
 
+    /// Whether a circuit will most likely answer.
     pub(super) fn has_circuit(&self, now: Instant) -> bool {
-        self.circuits.iter().any(|pooled| pooled.is_usable(now))
+        let is_trusted = |pooled: &&PooledCircuit<C>| Some(pooled.heard_at) >= self.doubted_since;
+        self.circuits.iter().filter(is_trusted).any(|pooled| pooled.is_usable(now))
     }
 
     /// Chooses the circuit with the fewest streams, and then the fastest, for a stream that is
@@ -152,7 +196,7 @@ impl<C: PoolCircuit> BackendPool<C> {
     /// [`Self::note_answer`], and [`Self::release`] when the stream ends.
     pub(super) fn take(&mut self, tried: &[u64], wait: StreamWait, now: Instant) -> PoolChoice<C> {
         self.used_at = now;
-        let (fresh, target) = (self.fresh_count(now), self.target(now));
+        let (fresh, target) = (self.fresh_count(), self.target(now));
         let share = self.demand().div_ceil(target);
         let streams_max = match wait {
             _ if fresh >= target || self.circuits.len() >= 2 * self.circuits_max => usize::MAX,
@@ -161,18 +205,20 @@ impl<C: PoolCircuit> BackendPool<C> {
             StreamWait::Briefly => share,
             StreamWait::TooLong => usize::MAX,
         };
+        // A stream does not spend all its BEGINs on circuits that are probably dead.
+        let worst =
+            if tried.len() < 2 { CircuitStanding::Doubted } else { CircuitStanding::Replaced };
         let usable = self.circuits.iter_mut();
-        let usable = usable.filter(|of| of.is_usable(now) && !tried.contains(&of.serial));
-        let is_replaced = |of: &PooledCircuit<C>| fresh >= target && now >= of.outdated_at;
-        let Some(best) = usable.min_by_key(|of| (is_replaced(of), of.streams, of.round_trip))
-        else {
+        let usable = usable.filter(|of| of.standing <= worst && !tried.contains(&of.serial));
+        let standing = |of: &PooledCircuit<C>| of.standing.max(CircuitStanding::Outdated);
+        let Some(best) = usable.min_by_key(|of| (standing(of), of.streams, of.round_trip)) else {
             return PoolChoice::None;
         };
         if best.streams >= streams_max {
             return PoolChoice::Crowded;
         }
         if best.unanswered_begins == 0 {
-            best.heard_at = now;
+            best.asked_at = now;
         }
         best.unanswered_begins += 1;
         best.streams += 1;
@@ -217,13 +263,16 @@ impl<C: PoolCircuit> BackendPool<C> {
 
     /// Removes the circuits that are to be closed, and ends a pool that is no longer used.
     pub(super) fn review(&mut self, now: Instant) -> Vec<C> {
-        let is_replaced = self.fresh_count(now) >= self.target(now);
+        self.judge(now);
         let has_ended = |pooled: &mut PooledCircuit<C>| {
             let has_lingered = pooled.streams == 0
                 && now >= pooled.used_at + Duration::from_secs(limits::BACKEND_LINGER_SECONDS);
+            // Without a count of cells, a circuit with downloads would look silent too.
+            let is_dead = pooled.received_cells.is_some()
+                && pooled.silence(now) >= Duration::from_secs(limits::BACKEND_SILENT_SECONDS_MAX);
             !pooled.circuit.is_open()
-                || pooled.silence(now) >= Duration::from_secs(limits::BACKEND_SILENT_SECONDS_MAX)
-                || has_lingered && (pooled.is_spent || is_replaced && now >= pooled.outdated_at)
+                || is_dead
+                || has_lingered && pooled.standing >= CircuitStanding::Replaced
         };
         let ended = self.circuits.extract_if(.., has_ended).map(|pooled| pooled.circuit).collect();
         self.is_ended = self.circuits.is_empty() && self.target(now) == 0;
@@ -250,8 +299,8 @@ impl<C: PoolCircuit> BackendPool<C> {
         self.waiting + self.circuits.iter().map(|pooled| pooled.streams).sum::<usize>()
     }
 
-    fn fresh_count(&self, now: Instant) -> usize {
-        self.circuits.iter().filter(|pooled| pooled.is_fresh(now)).count()
+    fn fresh_count(&self) -> usize {
+        self.circuits.iter().filter(|pooled| pooled.standing == CircuitStanding::Fresh).count()
     }
 
     fn find(&mut self, serial: u64) -> Option<&mut PooledCircuit<C>> {

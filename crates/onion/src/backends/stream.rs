@@ -89,13 +89,15 @@ async fn take_circuit(
             if backend.attempts.lock().setbacks > 0 || crowded_until.is_some_and(|at| now >= at) {
                 wait = StreamWait::TooLong;
             }
-            let (choice, wants_attempt) = {
+            let (choice, wants_attempt, has_circuit) = {
                 let mut pool = circuits.pool.lock();
                 if pool.is_ended {
                     break;
                 }
+                pool.judge(now);
                 let wants_attempt = pool.wants_attempt(0, now);
-                (pool.take(tried, wait, now), wants_attempt)
+                let choice = pool.take(tried, wait, now);
+                (choice, wants_attempt, pool.has_circuit(now))
             };
             if wants_attempt {
                 circuits.wanted.notify_one();
@@ -111,7 +113,8 @@ async fn take_circuit(
                 }
                 PoolChoice::None => {
                     let (refusals, cause) = backend.refusals.lock().clone();
-                    if refusals > refusals_before {
+                    // A circuit that is slow, and not silent, may still answer an earlier BEGIN.
+                    if refusals > refusals_before && !has_circuit {
                         return Err(io::Error::other(cause));
                     }
                     changed.await;

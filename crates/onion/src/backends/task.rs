@@ -24,7 +24,7 @@ use rustbalance_types::stream::BackendOnion;
 use rustbalance_types::sync::Mutex;
 use tokio::sync::Notify;
 
-use super::attempts::{AskingCore, AttemptRecord};
+use super::attempts::{AskingCore, AttemptRecord, BegunAttempt};
 use super::descriptor::DescriptorCache;
 use super::pool::{BackendPool, PoolCircuit, bounded_lateness};
 use crate::client::rendezvous::{DescribedService, raised_effort};
@@ -110,8 +110,8 @@ impl PoolTask {
     pub(super) async fn run(self, tor: &CircuitPool) {
         let mut attempts = FuturesUnordered::new();
         while self.review() {
-            while self.begin_attempt(attempts.len()) {
-                attempts.push(self.attempt(tor).boxed_local());
+            while let Some(begun) = self.begin_attempt(attempts.len()) {
+                attempts.push(self.attempt(tor, begun).boxed_local());
             }
             tokio::select! {
                 Some(()) = attempts.next() => {}
@@ -143,24 +143,24 @@ impl PoolTask {
         !is_ended
     }
 
-    /// Whether an attempt is wanted and allowed; if so, it is counted as timely.
-    fn begin_attempt(&self, attempts: usize) -> bool {
+    /// Counts an attempt as timely, if one is wanted and allowed.
+    fn begin_attempt(&self, attempts: usize) -> Option<BegunAttempt> {
         let now = time::cached_now();
         let mut pool = self.circuits.pool.lock();
         let core = AskingCore {
             has_timely_attempt: pool.timely_attempts > 0,
             has_waiting_stream: pool.waiting > 0,
         };
-        let begins =
-            pool.wants_attempt(attempts, now) && self.backend.attempts.lock().begin(core, now);
-        pool.timely_attempts += usize::from(begins);
-        begins
+        if !pool.wants_attempt(attempts, now) {
+            return None;
+        }
+        self.backend.attempts.lock().begin(core, now).inspect(|_| pool.timely_attempts += 1)
     }
 
     /// Makes one attempt at a circuit, and records its outcome.
-    async fn attempt(&self, tor: &CircuitPool) {
+    async fn attempt(&self, tor: &CircuitPool, begun: BegunAttempt) {
         let mut is_late = false;
-        let joined = self.join(tor, &mut is_late).await;
+        let joined = self.join(tor, begun, &mut is_late).await;
         let now = time::cached_now();
         match joined {
             Ok(circuit) => {
@@ -173,9 +173,9 @@ impl PoolTask {
             }
             Err(failure) => {
                 if !is_late {
-                    self.note_setback();
+                    self.note_setback(begun);
                 }
-                self.note_failure(&failure);
+                self.note_failure(begun, &failure);
             }
         }
         self.backend.changed.notify_waiters();
@@ -185,10 +185,11 @@ impl PoolTask {
     async fn join(
         &self,
         tor: &CircuitPool,
+        begun: BegunAttempt,
         is_late: &mut bool,
     ) -> Result<OutgoingCircuit, StepFailure> {
-        let OnionBackend { target, descriptor, attempts, join_times, .. } = &*self.backend;
-        let setbacks = attempts.lock().setbacks;
+        let OnionBackend { target, descriptor, join_times, .. } = &*self.backend;
+        let setbacks = begun.setbacks;
         let is_doubted = setbacks >= limits::BACKEND_SETBACKS_FOR_FETCH;
         let descriptor = descriptor.get(tor, target, is_doubted).await;
         let descriptor =
@@ -198,7 +199,8 @@ impl PoolTask {
             purpose: Purpose::Rendezvous,
             descriptor: Some(&descriptor.content),
             keys: &descriptor.keys,
-            may_compile: true,
+            // This process holds keys, so it compiles no puzzle from the network to machine code.
+            may_compile: false,
         };
         let effort =
             v1::suggested_effort(&descriptor.content, clock::wall()).map_or(0, |suggested| {
@@ -219,7 +221,7 @@ impl PoolTask {
         let circuit = match in_time {
             Ok(joined) => joined?,
             Err(_) => {
-                self.note_setback();
+                self.note_setback(begun);
                 self.circuits.wanted.notify_one();
                 self.backend.changed.notify_waiters();
                 join.await?
@@ -230,23 +232,23 @@ impl PoolTask {
         Ok(circuit)
     }
 
-    fn note_setback(&self) {
+    fn note_setback(&self, begun: BegunAttempt) {
         self.circuits.pool.lock().timely_attempts -= 1;
-        self.backend.attempts.lock().setbacks += 1;
+        self.backend.attempts.lock().note_setback(begun);
     }
 
     /// Tells the waiting streams to give up, unless another attempt may still help them.
-    fn note_failure(&self, StepFailure { step, error }: &StepFailure) {
+    fn note_failure(&self, begun: BegunAttempt, StepFailure { step, error }: &StepFailure) {
         let cause = match error {
             StepError::NeedsKey => "the service is private; set `client_key`".to_owned(),
             error => redacted_ascii(&format!("{step}: {error}")),
         };
         tracing::debug!("no circuit to an onion backend: {cause}");
-        let is_last = self.circuits.pool.lock().timely_attempts == 0;
-        let mut attempts = self.backend.attempts.lock();
-        attempts.failures += 1;
-        // Without a descriptor, all HSDirs were asked.
-        if is_last && (attempts.is_unreachable() || *step == ProbeStepKind::Hsdir) {
+        // A rendezvous point is ours, and says nothing about the backend. Without a descriptor, all
+        // HSDirs were asked.
+        if *step != ProbeStepKind::RendezvousPoint
+            && self.backend.attempts.lock().note_failure(begun, *step == ProbeStepKind::Hsdir)
+        {
             let mut refusals = self.backend.refusals.lock();
             *refusals = (refusals.0 + 1, cause);
         }

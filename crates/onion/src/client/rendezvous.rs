@@ -2,6 +2,7 @@
 //! rend-spec-v3, sections 3 and 4.
 
 use futures::FutureExt as _;
+use rustbalance_runtime::{CoreId, current_core, pinning};
 use rustbalance_tor::circuits::{OutgoingCircuit, WaitingCircuit};
 use rustbalance_tor::stack::{CircuitPool, native};
 use rustbalance_tor::turns::Purpose;
@@ -102,14 +103,18 @@ impl DescribedService<'_> {
     }
 
     /// Solves the puzzle on a thread that ends when this future is dropped. The thread inherits the
-    /// caller's pinning.
+    /// caller's pinning, unless that is a data core's.
     async fn solve(&self, effort: u32) -> StepResult<ProofOfWork> {
         let _solving = SOLVING.lock().await;
         let descriptor = self.descriptor.ok_or(StepError::Unsolved)?.clone();
         let blinded = self.keys.blinded;
         let may_compile = self.may_compile;
         let (sender, solution) = oneshot::channel::<Option<ProofOfWork>>();
+        let is_data_core = current_core().and_then(CoreId::data_index).is_some();
         let work = move || {
+            if is_data_core {
+                pinning::unpin_current_thread();
+            }
             let proof =
                 v1::solve(&descriptor, blinded, effort, may_compile, || !sender.is_closed());
             // The caller may have stopped waiting.

@@ -49,8 +49,8 @@ pub(crate) const BACKEND_BEGIN_SECONDS_MAX: u64 = 120;
 /// The circuits on which one stream is begun, if they close or do not answer.
 pub(crate) const BACKEND_BEGINS_MAX: usize = 4;
 
-/// After this many failed attempts in a row, the streams that wait for a circuit fail.
-pub(crate) const BACKEND_FAILURES_MAX: u32 = 4;
+/// The streams that wait for a circuit fail with this attempt in a row, or with a later one.
+pub(crate) const BACKEND_ATTEMPTS_MAX: u32 = 4;
 
 /// From this many late or failed attempts in a row on, each attempt fetches the descriptor again,
 /// and waits a second longer.
@@ -59,7 +59,7 @@ pub(crate) const BACKEND_SETBACKS_FOR_FETCH: u32 = 2;
 /// The longest such wait, while a stream waits.
 pub(crate) const BACKEND_PAUSE_SECONDS_MAX: u64 = 5;
 
-/// The wait after [`BACKEND_FAILURES_MAX`] failures, while no stream waits.
+/// The wait after [`BACKEND_ATTEMPTS_MAX`] attempts, while no stream waits.
 pub(crate) const BACKEND_UNWANTED_PAUSE_SECONDS: u64 = 60;
 
 /// The effort of a solution is doubled at most this many times, since the service may be dead.
@@ -91,5 +91,6 @@ pub(crate) const BACKEND_REVIEW_MS: u64 = 1000;
 
 const _: () = assert!(BACKEND_CIRCUIT_AGE_SECONDS.end < BACKEND_IDLE_SECONDS);
 const _: () = assert!(*BACKEND_LATE_MS.end() < 1000 * BACKEND_SILENT_SECONDS_MAX);
+const _: () = assert!(BACKEND_SETBACKS_FOR_FETCH < BACKEND_ATTEMPTS_MAX);
 const _: () = assert!(BACKEND_SILENT_SECONDS_MAX < BACKEND_BEGIN_SECONDS_MAX);
 const _: () = assert!(*BACKEND_CORE_CIRCUITS.end() <= BACKEND_ATTEMPTS_BURST as usize);

@@ -18,7 +18,7 @@ use tor_proto::client::circuit::handshake::hs_ntor::HsNtorClientState;
 
 use self::arti::ArtiOutgoing;
 use super::CircuitError;
-use crate::engine::{NativeCircuit, NativeError};
+use crate::engine::NativeCircuit;
 use crate::stack::CircuitPool;
 
 /// The bytes of the virtual hop's keys.
@@ -66,7 +66,6 @@ impl CircuitPool {
             return WaitingCircuit::new(AnyOutgoing::Arti(Box::new(circuit)), &point);
         };
         let (circuit, point) = engine.rendezvous_stem(&netdir).await?;
-        let point = netdir.by_id(&point).ok_or(NativeError::NoRelay("point"))?;
         circuit.establish_rendezvous(&cookie).await?;
         WaitingCircuit::new(AnyOutgoing::Native(Arc::new(circuit)), &point)
     }

@@ -41,7 +41,7 @@ use rustbalance_runtime::{self as runtime, CoreId, current_core, time};
 use rustbalance_types::sync::Mutex;
 use tor_linkspec::{CircTarget, RelayIds};
 use tor_llcrypto::pk::ed25519::Ed25519Identity;
-use tor_netdir::{NetDir, Timeliness};
+use tor_netdir::{NetDir, Relay, Timeliness};
 
 use self::sizing::{StemBuilds, StemDemand};
 use super::build::{self, Stem, StemBuilder};
@@ -177,15 +177,22 @@ impl CoreEngine {
     /// Take a stem whose last relay will be our rendezvous point with another service, and return
     /// it with that relay. This is the path that arti gives a client's rendezvous circuit. The
     /// caller must first wait until the rate limit on circuits allows a build.
-    pub(crate) async fn rendezvous_stem(
+    pub(crate) async fn rendezvous_stem<'a>(
         &self,
-        netdir: &NetDir,
-    ) -> Result<(NativeCircuit, Ed25519Identity), NativeError> {
-        let stem = self.0.request(netdir, RelayIds::empty());
-        self.0.refill();
-        let stem = stem.await.unwrap_or(Err(NativeError::TooManyBuilds))?;
-        let point = *stem.observer.relays.last().ok_or(NativeError::NoRelay("point"))?;
-        Ok((self.count_open(stem.circuit), point))
+        netdir: &'a NetDir,
+    ) -> Result<(NativeCircuit, Relay<'a>), NativeError> {
+        for _ in 0..limits::RENDEZVOUS_STEM_DRAWS_MAX {
+            let stem = self.0.request(netdir, RelayIds::empty());
+            self.0.refill();
+            let stem = stem.await.unwrap_or(Err(NativeError::TooManyBuilds))?;
+            // Unlike a middle hop, a rendezvous point must not have the flag MiddleOnly.
+            let point = stem.observer.relays.last().and_then(|last| netdir.by_id(last));
+            if let Some(point) = point.filter(|point| point.low_level_details().is_hs_rend_point())
+            {
+                return Ok((self.count_open(stem.circuit), point));
+            }
+        }
+        Err(NativeError::NoRelay("point"))
     }
 
     /// Build a circuit to the relay of an introduction point. Its stem is built for it, and not

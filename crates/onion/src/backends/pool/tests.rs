@@ -29,6 +29,7 @@ impl TimedPool {
     /// Builds all circuits that are wanted, and returns their number.
     fn build(&mut self) -> usize {
         let mut built = 0;
+        self.pool.judge(self.now);
         while self.pool.wants_attempt(0, self.now) {
             self.pool.add((), self.now + Duration::from_secs(500), self.now);
             built += 1;
@@ -38,6 +39,7 @@ impl TimedPool {
 
     fn begin(&mut self, wait: StreamWait) -> Option<u64> {
         self.pool.waiting += 1;
+        self.pool.judge(self.now);
         let choice = self.pool.take(&[], wait, self.now);
         self.pool.waiting -= 1;
         if let PoolChoice::Taken(taken) = choice { Some(taken.serial) } else { None }
@@ -121,7 +123,26 @@ fn streams_that_never_end_cannot_pile_circuits_up() {
         timed.pass(500);
     }
     assert_eq!(timed.pool.circuits.len(), 32);
-    assert!(timed.open(StreamWait::NotYet).is_some());
+    // The older half gets no stream, and makes room as its streams end.
+    let oldest = timed.pool.circuits[0].serial;
+    assert!((0..500).all(|_| timed.open(StreamWait::NotYet) >= Some(oldest + 16)));
+    (0..timed.pool.circuits[0].streams).for_each(|_| timed.pool.release(oldest, timed.now));
+    assert_eq!((timed.pass(60), timed.build()), (1, 1));
+}
+
+#[test]
+fn idle_circuits_do_not_hide_that_the_backend_has_frozen() {
+    let mut timed = TimedPool::new();
+    let streams = Vec::from_iter((0..16).filter_map(|_| timed.open(StreamWait::TooLong)));
+    assert_eq!(timed.build(), 15);
+    streams.into_iter().for_each(|serial| timed.pool.release(serial, timed.now));
+    timed.pass(1);
+    let mut tried = vec![timed.begin(StreamWait::NotYet).expect("there is a circuit")];
+    timed.pass(3);
+    assert!(timed.pool.wants_attempt(0, timed.now) && !timed.pool.has_circuit(timed.now));
+    tried.extend(timed.begin(StreamWait::TooLong));
+    assert_eq!(timed.pool.take(&tried, StreamWait::TooLong, timed.now), PoolChoice::None);
+    assert!(timed.build() > 0 && timed.begin(StreamWait::NotYet) > Some(16));
 }
 
 #[test]
