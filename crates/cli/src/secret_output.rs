@@ -12,6 +12,10 @@ pub(crate) fn make_private() {
         let output = File::from(io::stdout().as_fd().try_clone_to_owned()?);
         if output.metadata()?.is_file() {
             output.set_permissions(Permissions::from_mode(0o600))?;
+            // Some file systems report success, and keep the mode of the mount.
+            if output.metadata()?.permissions().mode() & 0o077 != 0 {
+                return Err(io::Error::other("its mode stays; mount it with `umask=077`"));
+            }
         }
         io::Result::Ok(())
     };

@@ -20,6 +20,9 @@ use crate::file_protection::{self, FileProtection};
 use crate::format;
 use crate::limits::CREDENTIALS_FILE_BYTES_MAX;
 
+/// The advice for a file that cannot be made.
+const WRITE_ADVICE: &str = "choose a directory that exists and that this user may write to";
+
 /// Read a file of keys that has at most `bytes_max` bytes. Either only this user and root can read
 /// and replace the file, or it must be a secret that systemd, Kubernetes or Docker protects. The
 /// returned [`FileProtection`] says which case applies.
@@ -83,13 +86,13 @@ pub(crate) fn read_with_credentials_dir(
 /// and synced first. It then gets the name `path`, and the directory is synced.
 ///
 /// # Errors
-/// [`KeyError::Exists`], a directory that others can write to, or a failed system call.
+/// [`KeyError::Exists`], a directory that others can write to, a file system that ignores the mode,
+/// or a failed system call.
 pub fn create_new(path: &Path, contents: &[u8]) -> Result<(), KeyError> {
     if path.symlink_metadata().is_ok() {
         return Err(KeyError::Exists { path: path.to_owned() });
     }
-    let fix = "choose a directory that exists and that this user may write to";
-    let failed = |action, source| KeyError::io(action, path, source, fix);
+    let failed = |action, source| KeyError::io(action, path, source, WRITE_ADVICE);
     let Some(name) = path.file_name() else {
         let source = io::Error::from(io::ErrorKind::InvalidFilename);
         return Err(failed("create a file of this name", source));
@@ -106,19 +109,39 @@ pub fn create_new(path: &Path, contents: &[u8]) -> Result<(), KeyError> {
     temporary_name.push(name);
     temporary_name.push(format!(".{:016x}", rand::random::<u64>()));
     let temporary = Temporary(directory.join(temporary_name));
-    let mut file = no_follow::options()
+    let file = no_follow::options()
         .write(true)
         .create_new(true)
         .open(&temporary.0)
         .map_err(|source| failed("create a file beside it", source))?;
-    file.write_all(contents).map_err(|source| failed("write it", source))?;
-    file.sync_all().map_err(|source| failed("sync it to the disk", source))?;
+    write_if_private(&file, path, contents)?;
     name_without_replacing(&temporary.0, path).map_err(|source| match source.kind() {
         io::ErrorKind::AlreadyExists => KeyError::Exists { path: path.to_owned() },
         _ => failed("give the new file this name", source),
     })?;
     drop(temporary);
     whole_file::sync_name(path).map_err(|source| failed("sync its directory to the disk", source))
+}
+
+/// Writes and syncs the empty `file` that is to become `path`, unless others have access to it.
+/// FAT, exFAT and many shared folders give every file the mode of the mount.
+pub(crate) fn write_if_private(
+    mut file: &File,
+    path: &Path,
+    contents: &[u8],
+) -> Result<(), KeyError> {
+    let failed = |action, source| KeyError::io(action, path, source, WRITE_ADVICE);
+    let metadata = file.metadata().map_err(|source| failed("read its metadata", source))?;
+    if trusted_group::untrusted_mode(&metadata) & 0o077 != 0 {
+        let mode = metadata.mode() & 0o777;
+        return Err(KeyError::Exposed {
+            path: path.to_owned(),
+            reason: format!("its file system would open it to other users (mode {mode:04o})"),
+            fix: "mount that with `umask=077`, or choose another file system".to_owned(),
+        });
+    }
+    file.write_all(contents).map_err(|source| failed("write it", source))?;
+    file.sync_all().map_err(|source| failed("sync it to the disk", source))
 }
 
 /// Gives the file `temporary` the name `path`, unless another file has that name.

@@ -39,6 +39,23 @@ fn refusal(path: &Path) -> String {
     text
 }
 
+/// The open file stands for one on FAT, which has the mount's mode whatever `open(2)` asks for.
+#[test]
+fn no_key_is_written_to_a_new_file_that_others_can_read() {
+    let directory = directory();
+    let path = directory.path().join("master.key");
+    let file = std::fs::File::create(&path).expect("the directory is ours");
+    for open_mode in [0o755, 0o640, 0o604] {
+        chmod(&path, open_mode);
+        let error = crate::file::write_if_private(&file, &path, b"secret").expect_err("it is open");
+        assert!(error.to_string().contains("umask=077"), "{error}");
+        assert_eq!(std::fs::read(&path).expect("it is ours"), b"");
+    }
+    chmod(&path, 0o700);
+    crate::file::write_if_private(&file, &path, b"secret").expect("umask=077 gives this mode");
+    assert_eq!(std::fs::read(&path).expect("it is ours"), b"secret");
+}
+
 #[test]
 fn a_new_file_is_0600_complete_and_never_overwritten() {
     let directory = directory();
