@@ -130,7 +130,8 @@ fn what_is_ambiguous_or_no_identity_key_is_named_and_gives_no_address() {
     let mut clamped = SEED;
     (clamped[0], clamped[31]) = (0x98, 0x41);
     let utf16 = format!("\u{feff}{}", hex(&SEED));
-    let refusals: [(Vec<u8>, &str); 17] = [
+    let refusals: [(Vec<u8>, &str); 18] = [
+        (STANDARD.encode([[0xff; 32], SEED].concat()).into(), "with ED25519-V3: before it"),
         (hex(&public).into(), "but also a public key"),
         (STANDARD.encode(public).into(), "but also a public key"),
         (hex(&clamped).into(), "may be a seed, but also"),
@@ -159,6 +160,47 @@ fn what_is_ambiguous_or_no_identity_key_is_named_and_gives_no_address() {
     write(&place, ARTI_KEY, arti_file(&key));
     let said = place.rustbalance(&["key", "show", ARTI_KEY]);
     assert!(said.code == 1 && said.err.contains("rustbalance key import"), "{said:?}");
+}
+
+#[test]
+fn no_command_prints_a_key_that_stands_in_place_of_its_file() {
+    let place = Place::new();
+    let key = expanded(&SEED);
+    let in_pem = pem("PRIVATE KEY", &[PKCS8_HEADER, &SEED].concat());
+    for text in [
+        hex(&SEED),
+        // `key import` finds these 32 bytes ambiguous.
+        hex(&key.public().to_bytes()),
+        URL_SAFE_NO_PAD.encode(SEED),
+        STANDARD.encode(key.to_secret_key_bytes()),
+        format!("ED25519-V3:{}", STANDARD.encode(key.to_secret_key_bytes())),
+        wrapped(&STANDARD.encode(tor_file(&SEED)), 76),
+        STANDARD.encode(&in_pem),
+        in_pem,
+        arti_file(&key),
+    ] {
+        let commands: [&[&str]; 6] = [
+            &["key", "import", &text, "master.key"],
+            &["key", "import", "master.key", &text],
+            &["key", "import", "source", "master.key", &text],
+            &["key", "show", &text],
+            &["key", "seal", &text, "sealed.key"],
+            &["service", "add", "--key", &text],
+        ];
+        for command in commands {
+            let said = place.rustbalance(command);
+            let printed = format!("{}{}", said.out, said.err);
+            let is_printed = text.lines().any(|line| printed.contains(&line[..line.len().min(40)]));
+            assert!(said.code != 0 && !is_printed, "{command:?}: {said:?}");
+        }
+        let said = place.rustbalance(commands[0]);
+        assert!(said.err.contains("looks like a key"), "{said:?}");
+    }
+
+    // A file may have such a name.
+    let name = hex(&SEED);
+    assert_eq!(place.rustbalance(&["key", "new", &format!("./{name}")]).code, 0);
+    assert_eq!(place.rustbalance(&["key", "csr", &name, "--nonce", &hex(&[7; 32])]).code, 0);
 }
 
 #[test]

@@ -4,6 +4,7 @@
 //! A *sealed* file is encrypted in age's format. *Credentials* let a machine publish descriptors
 //! without the master key, but only for a range of time periods, their *window*.
 
+pub(crate) mod argument;
 mod csr;
 mod files;
 mod search;
@@ -27,8 +28,7 @@ use rustbalance_vault::sealed::{self, Opener, Passphrase, SealTo};
 use rustbalance_vault::service::days_left;
 use rustbalance_vault::unlock::Unlocker;
 use rustbalance_vault::{
-    Credentials, FileProtection, KeyError, KeyFormat, MasterKey, OnionAddress, Window,
-    control_port, file,
+    Credentials, FileProtection, KeyError, KeyFormat, MasterKey, OnionAddress, Window, file,
 };
 use zeroize::Zeroizing;
 
@@ -316,22 +316,13 @@ fn create_key(file: &Path, out: &mut impl Write) -> anyhow::Result<()> {
     print_address(out, &key)
 }
 
-/// Runs `key import`. Returns the source's format, or `None` for a form that only an import reads.
+/// Runs `key import`. Returns the source's format, as [`import::parse`] does.
 fn import(
     source: &Path,
     file: &Path,
     out: &mut impl Write,
     err: &mut impl Write,
 ) -> anyhow::Result<Option<KeyFormat>> {
-    // Refuse an argument that is itself a key. This check comes first, because any other error
-    // message would print the argument.
-    anyhow::ensure!(
-        ![source, file]
-            .iter()
-            .any(|path| control_port::has_key(path.as_os_str().as_encoded_bytes())),
-        "other users can read a key on the command line, and the shell's history keeps it; give a \
-         file with the key, or - and the key on standard input"
-    );
     if !source.is_dir() {
         let (key, format) = read_key(source)?;
         files::create(file, &key.to_tor_file_bytes())?;
@@ -354,8 +345,8 @@ fn import(
     Ok(directory.format)
 }
 
-/// Reads a key in any format from a file, or from standard input if `source` is `-`. The returned
-/// format is `None` for a form that only an import reads.
+/// Reads a key in any format from a file, or from standard input if `source` is `-`. Also returns
+/// the format, as [`import::parse`] does.
 pub(crate) fn read_key(source: &Path) -> anyhow::Result<(MasterKey, Option<KeyFormat>)> {
     anyhow::ensure!(
         !import::is_blinded_arti_key(source),

@@ -86,7 +86,8 @@ use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 pub use rustbalance_runtime::memory::refuse_huge_pages;
 
 pub use self::allocator::Allocator;
-use self::args::EXIT_USAGE;
+use self::args::{EXIT_FAILED, EXIT_USAGE};
+use self::key::argument;
 
 /// One onion address on every core of a machine.
 #[derive(Debug, Parser)]
@@ -203,8 +204,13 @@ pub fn command() -> clap::Command {
 /// Parses the command line and runs its subcommand.
 pub fn main() -> ExitCode {
     let blocked_signals = signals::block();
-    let cli = match command().try_get_matches().and_then(|found| Cli::from_arg_matches(&found)) {
-        Ok(cli) => cli,
+    let parse = |found| Ok((Cli::from_arg_matches(&found)?, argument::is_among_paths(&found)));
+    let cli = match command().try_get_matches().and_then(parse) {
+        Ok((cli, false)) => cli,
+        Ok((_, true)) => return output::fail(EXIT_FAILED, argument::REFUSAL),
+        Err(error) if argument::is_quoted_by(&error) => {
+            return output::fail(EXIT_USAGE, argument::REFUSAL);
+        }
         Err(error) => {
             // If the output is closed, the exit code alone reports the error.
             let _ = error.print();

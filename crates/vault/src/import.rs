@@ -50,6 +50,12 @@ pub enum ImportError {
          know that they are a seed, decode them with `xxd -r -p` or `base64 -d`, and import that"
     )]
     Ambiguous(&'static str),
+    /// 64 bytes whose scalar is neither clamped nor reduced. Only the control port takes those.
+    #[error(
+        "these 64 bytes have no valid Ed25519 scalar; copy the key again; if a program gives it to \
+         tor's control port, write it in base64 with ED25519-V3: before it"
+    )]
+    UnlabelledScalar,
     /// Something that is easily mistaken for the service's key.
     #[error("this is {0}, and not the secret identity key of an onion service; give another file")]
     NoIdentity(&'static str),
@@ -64,7 +70,8 @@ pub enum ImportError {
     DamagedOpenSsh,
 }
 
-/// Parses a master key in any form. Also returns the format, if a service could read that itself.
+/// Parses a master key in any form. Also returns the format if the key is tor's file or PEM, even
+/// one that is wrapped in hex or base64.
 ///
 /// # Errors
 /// [`ImportError`].
@@ -81,6 +88,20 @@ pub fn parse(bytes: &[u8]) -> Result<(MasterKey, Option<KeyFormat>), ImportError
             other => other,
         })
     })
+}
+
+/// Whether a word of a command line may be a key, and so must not be printed. That includes a key
+/// which [`parse`] refuses as ambiguous, and a binary one from which a shell has dropped the zeros.
+pub fn resembles_key(word: &[u8]) -> bool {
+    let is_key = |bytes: &[u8]| matches!(bytes.len(), 32 | 64) || parse_decoded(bytes).is_ok();
+    control_port::has_key(word)
+        || contains(word, b"PRIVATE KEY-----")
+        || (word.len() >= 32 && str::from_utf8(word).is_err())
+        || stack::wiped(|| encoding::decode(word).is_some_and(|decoded| is_key(&decoded)))
+}
+
+fn contains(bytes: &[u8], part: &[u8]) -> bool {
+    bytes.windows(part.len()).any(|window| window == part)
 }
 
 /// Parses a key that is not wrapped in hex or base64.
@@ -124,7 +145,10 @@ fn parse_halves(bytes: &[u8; 64]) -> Result<Secret, ImportError> {
             "a scalar with its public key, without a nonce prefix",
         ));
     }
-    format::check_expanded_key(bytes)?;
+    format::check_expanded_key(bytes).map_err(|error| match error {
+        KeyFormatError::Scalar => ImportError::UnlabelledScalar,
+        other => other.into(),
+    })?;
     Ok(expanded)
 }
 
@@ -141,7 +165,7 @@ fn check_unambiguous(bytes: &[u8; 32]) -> Result<(), ImportError> {
 
 /// Names what `bytes` are, if they are one of the things that lie beside a service's key.
 fn mistaken_for_a_key(bytes: &[u8]) -> Option<ImportError> {
-    let has = |part: &[u8]| bytes.windows(part.len()).any(|window| window == part);
+    let has = |part: &[u8]| contains(bytes, part);
     let first_line = pem::lines(bytes).find(|line| !line.is_empty())?;
     let is_address = |line: &str| line.parse::<OnionAddress>().is_ok();
     let has_zero_bytes = || bytes.iter().filter(|byte| **byte == 0).count() > bytes.len() / 3;
