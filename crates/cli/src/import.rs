@@ -114,7 +114,7 @@ fn import(
             print(convert_first_rustbalance(file), out, err)
         }
         ImportSubcommand::Torrc { file, without, .. } => {
-            let import = torrc::import(file, without, Path::new(""));
+            let import = torrc::import(file, without, Path::new(""), &[]);
             print(import.map(|import| (import.text(), import.warnings)), out, err)
         }
     }

@@ -140,6 +140,49 @@ fn a_repeated_import_adds_only_new_services_also_after_the_key_is_sealed() {
 }
 
 #[test]
+fn the_import_can_be_repeated_after_the_move_and_publishes_no_new_service_unasked() {
+    let place = configured(PACKAGE);
+    let moved = format!("{SERVICE}\nPublishHidServDescriptors 0\n");
+    assert_unchanged(&place, &moved, 78, "--without PublishHidServDescriptors");
+    installed(&place, SERVICE, &[]);
+    let first = text(&place);
+    installed(&place, &moved, &[]);
+    std::fs::remove_file(place.path("site/hs_ed25519_secret_key")).expect("tor has it");
+    let (said, _) = installed(&place, &moved, &[]);
+    assert!(said.out.contains("site: configured already"), "{said:?}");
+    assert_eq!(text(&place), first);
+
+    directory(&place, "shop");
+    let shop = place.rustbalance(&["key", "new", "shop/hs_ed25519_secret_key"]).out;
+    let torrc = format!("{moved}{}", SERVICE.replace("site", "shop"));
+    assert_unchanged(&place, &torrc, 78, "--without PublishHidServDescriptors");
+    let (_, tables) = installed(&place, &torrc, &["--without", "PublishHidServDescriptors"]);
+    assert_eq!(tables["service"].as_array().map(Vec::len), Some(2));
+
+    write(&place, "site/hostname", shop);
+    assert_unchanged(&place, &moved, 1, "another service");
+}
+
+#[test]
+fn a_repeated_import_fails_if_tors_clients_have_changed() {
+    let public = configured(PACKAGE);
+    installed(&public, SERVICE, &[]);
+    write(&public, "site/authorized_clients/alice.auth", CLIENT);
+    assert_unchanged(&public, SERVICE, 1, "serves everybody");
+    std::fs::remove_file(public.path("site/hs_ed25519_secret_key")).expect("tor has it");
+    assert_unchanged(&public, SERVICE, 1, "serves everybody");
+
+    let private = configured(PACKAGE);
+    write(&private, "site/authorized_clients/alice.auth", CLIENT);
+    installed(&private, SERVICE, &[]);
+    installed(&private, SERVICE, &[]);
+    write(&private, "site/authorized_clients/alice.auth", CLIENT.replace("QUQP", "RUQP"));
+    assert_unchanged(&private, SERVICE, 1, "differ from tor's");
+    std::fs::remove_file(private.path("site/hs_ed25519_secret_key")).expect("tor has it");
+    installed(&private, SERVICE, &[]);
+}
+
+#[test]
 fn no_service_loses_its_anonymity() {
     let single = format!("{SINGLE_ONION}{SERVICE}");
     assert_unchanged(&configured(OWN), &single, 78, "the configuration's services are anonymous");

@@ -20,7 +20,7 @@ use crate::config_file::{self, ConfigFile};
 use crate::errors::Context as _;
 use crate::importers::escape::printable_path;
 use crate::importers::torrc::{self, TorrcImport};
-use crate::key::service_directory::ServiceDirectory;
+use crate::key::service_directory::{ServiceDirectory, check_configured};
 use crate::output::{fail, print_stdout};
 use crate::package::{self, PACKAGE_FILE};
 use crate::service_user::ServiceUser;
@@ -93,7 +93,6 @@ impl Merged {
             args.config.is_some() || nix::unistd::geteuid().is_root(),
             "only root can change {PACKAGE_FILE}; run this as root, or name a file with --config"
         );
-        let mut import = torrc::import(torrc, without, keys)?;
         let mut file = ConfigFile::read(args.config.as_deref().unwrap_or(Path::new(PACKAGE_FILE)))?;
         let mut before: Table = file.original().parse()?;
         let mut text = String::new();
@@ -102,6 +101,7 @@ impl Merged {
             text = file.remove_tables("service");
         }
         let own_services = service_names(&before);
+        let mut import = torrc::import(torrc, without, keys, &own_services)?;
         let settings: Table = import.process.parse()?;
         check_single_onion(&before, &settings)?;
 
@@ -137,17 +137,15 @@ impl Merged {
         for service in &self.import.services {
             let name = &service.name;
             let configured = self.config.services.iter().find(|it| it.settings.name == *name);
-            let key_file = self.config.key_file(configured.context("a service is missing")?);
-            let directory = ServiceDirectory::read(&service.directory)?;
+            let configured = configured.context("a service is missing")?;
+            let key_file = self.config.key_file(configured);
             if self.own_services.contains(name) {
-                ensure!(
-                    directory.has_key_of(&user, &key_file)?,
-                    "the configuration has another service with the name {name:?}; give tor's \
-                     HiddenServiceDir another name"
-                );
+                let clients = configured.settings.clients_directory.as_deref();
+                check_configured(&service.directory, &user, &key_file, clients)
+                    .with_context(|| format!("service {name:?}"))?;
                 print_stdout(&format!("{name}: configured already, and left as it is\n"));
             } else {
-                copies.push((service, directory, key_file));
+                copies.push((service, ServiceDirectory::read(&service.directory)?, key_file));
             }
         }
         for (service, directory, key_file) in copies {

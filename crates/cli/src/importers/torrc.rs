@@ -74,6 +74,7 @@ impl TorrcImport {
 
 /// Converts a torrc. `without` has the names of the torrc options to ignore, as given with
 /// `--without`. The result expects each service's key in a directory of its own below `keys`.
+/// `configured` has the names of the services that RustBalance has already.
 ///
 /// # Errors
 /// A file cannot be read, a line is invalid, or an option that protects the services cannot be
@@ -82,10 +83,11 @@ pub(crate) fn import(
     file: &Path,
     without: &[String],
     keys: &Path,
+    configured: &[String],
 ) -> Result<TorrcImport, TorrcRefusal> {
     let mut report = TorrcReport::default();
     let lines = include::read(file, &mut report)?;
-    convert(file, &lines, without, keys, report)
+    convert(file, &lines, without, keys, configured, report)
 }
 
 /// Like [`import`], but converts `text` and drops its `%include` lines. `value_for` gets each
@@ -107,7 +109,7 @@ pub(crate) fn import_text(
         })
         .collect();
     let import =
-        convert(Path::new("torrc"), &lines, without, Path::new(""), TorrcReport::default())?;
+        convert(Path::new("torrc"), &lines, without, Path::new(""), &[], TorrcReport::default())?;
     Ok((import.text(), import.warnings))
 }
 
@@ -117,6 +119,7 @@ fn convert(
     lines: &[TorrcLine],
     without: &[String],
     keys: &Path,
+    configured: &[String],
     mut report: TorrcReport,
 ) -> Result<TorrcImport, TorrcRefusal> {
     let is_left_out = |line: &&TorrcLine| {
@@ -126,10 +129,14 @@ fn convert(
     for line in lines.iter().filter(|line| line.option.is_none()) {
         report_unknown(line, &mut report);
     }
-    let (service_lines, process_lines): (Vec<_>, Vec<_>) =
+    let (service_lines, mut process_lines): (Vec<_>, Vec<_>) =
         lines.into_iter().partition(|line| line.option.is_some_and(process::is_service_option));
     let refused = |problem: &str| Err(TorrcRefusal::at(&printable_path(file), problem));
     let services = convert_services(&service_lines, keys, &mut report);
+    // A move switches tor's publishing off. That protects only a service that is not yet ours.
+    if !services.is_empty() && services.iter().all(|service| configured.contains(&service.name)) {
+        process_lines.retain(|line| !line.is(process::PUBLISH));
+    }
     let mut rest = String::new();
     for line in left_out {
         report.warn(line, format_args!("left out by --without{}", omission_note(line)));

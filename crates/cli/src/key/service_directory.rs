@@ -12,8 +12,8 @@ use std::path::Path;
 use anyhow::{anyhow, ensure};
 use rustbalance_types::bounded_file;
 use rustbalance_types::secret;
-use rustbalance_vault::client_keys::ClientFile;
-use rustbalance_vault::{KeyError, KeyFormat, MasterKey, file, import};
+use rustbalance_vault::client_keys::{self, ClientFile};
+use rustbalance_vault::{KeyError, KeyFormat, MasterKey, OnionAddress, file, import};
 use zeroize::Zeroizing;
 
 use super::files::has_contents;
@@ -26,11 +26,14 @@ use crate::importers::{AUTHORIZED_CLIENTS, client_files};
 use crate::limits::KEY_FILE_BYTES_MAX;
 use crate::service_user::ServiceUser;
 
+/// The file in a `HiddenServiceDir` that has the onion address.
+const HOSTNAME_FILE: &str = "hostname";
+
 /// The contents of a `HiddenServiceDir` that are copied.
 pub(crate) struct ServiceDirectory {
     /// The service's master key.
     pub key: MasterKey,
-    /// The format of the key's file, if a service reads that.
+    /// The format of the key's file, as [`import::parse`] returns it.
     pub format: Option<KeyFormat>,
     /// The authorized clients.
     pub clients: Vec<ClientFile>,
@@ -79,23 +82,62 @@ impl ServiceDirectory {
         let input = (key_file, self.key.to_tor_file_bytes(), &self.clients);
         user.run(input, |(key_file, key, clients)| write_files(key_file, &key, clients))
     }
+}
 
-    /// Whether `user` finds this directory's key in `key_file`, plain or sealed.
-    pub(crate) fn has_key_of(&self, user: &ServiceUser, key_file: &Path) -> anyhow::Result<bool> {
-        user.run((key_file, self.key.onion_address()), |(key_file, address)| {
-            let address_file = file::sealed_address_file(key_file);
-            Ok(match MasterKey::load(key_file) {
-                Ok(key) => key.onion_address() == address,
-                Err(_) => has_contents(&address_file, format!("{address}\n").as_bytes()),
-            })
-        })
+/// Checks that a configured service is the one in tor's `directory`, and no less private. The
+/// service has `key_file` and `clients_directory`, which `user` can read.
+pub(crate) fn check_configured(
+    directory: &Path,
+    user: &ServiceUser,
+    key_file: &Path,
+    clients_directory: Option<&Path>,
+) -> anyhow::Result<()> {
+    // The last step of a move destroys tor's key.
+    let hostname = directory.join(HOSTNAME_FILE);
+    let is_moved = tors_key(directory)?.is_none() && hostname.exists();
+    let (address, clients) = if is_moved {
+        let text = String::from_utf8_lossy(&read_small_file(&hostname)?.0).into_owned();
+        let address = text.trim().parse::<OnionAddress>().ok();
+        let no_address = || format!("{} has no onion address", printable_path(&hostname));
+        (address.with_context(no_address)?, client_files(directory)?)
+    } else {
+        let ServiceDirectory { key, clients, .. } = ServiceDirectory::read(directory)?;
+        (key.onion_address(), clients)
+    };
+    ensure!(
+        user.run((key_file, address), |(key_file, address)| Ok(has_key(key_file, address)))?,
+        "the configuration has another service with this name; give tor's HiddenServiceDir \
+         another name"
+    );
+    match clients_directory {
+        None if !clients.is_empty() => Err(anyhow!(
+            "tor has authorized clients in {}, but the configured service serves everybody; copy \
+             them, and name the copy as `directory` in [service.clients]",
+            printable_path(&directory.join(AUTHORIZED_CLIENTS))
+        )),
+        // Without its key tor serves nobody, and its list of clients goes out of date.
+        Some(copies) if !is_moved => user
+            .run((key_file, copies, &clients), |(key_file, copies, clients)| {
+                check_copied_clients(key_file, copies, clients)
+            }),
+        _ => Ok(()),
+    }
+}
+
+/// Whether `key_file` has the key of `address`, plain or sealed.
+fn has_key(key_file: &Path, address: OnionAddress) -> bool {
+    let address_file = file::sealed_address_file(key_file);
+    match MasterKey::load(key_file) {
+        Ok(key) => key.onion_address() == address,
+        Err(_) => has_contents(&address_file, format!("{address}\n").as_bytes()),
     }
 }
 
 /// Writes the clients first, so that a crash leaves no key without them.
 fn write_files(key_file: &Path, key: &[u8], clients: &[ClientFile]) -> anyhow::Result<()> {
+    let directory = key_file.with_file_name(AUTHORIZED_CLIENTS);
     if has_contents(key_file, key) {
-        return check_copied_clients(key_file, clients);
+        return check_copied_clients(key_file, &directory, clients);
     }
     if key_file.symlink_metadata().is_ok() {
         return Err(KeyError::Exists { path: key_file.to_owned() }.into());
@@ -104,7 +146,6 @@ fn write_files(key_file: &Path, key: &[u8], clients: &[ClientFile]) -> anyhow::R
     if clients.is_empty() {
         return file::create_new(key_file, key).map_err(Into::into);
     }
-    let directory = key_file.with_file_name(AUTHORIZED_CLIENTS);
     DirBuilder::new().mode(0o700).create(&directory).map_err(|error| {
         let fix = "give the key of each private service a directory of its own";
         anyhow!("cannot make {}: {error}; {fix}", printable_path(&directory))
@@ -125,15 +166,19 @@ fn write_files(key_file: &Path, key: &[u8], clients: &[ClientFile]) -> anyhow::R
     written.map_err(Into::into)
 }
 
-/// Checks that an earlier import of a private service has copied the same `clients`.
-fn check_copied_clients(key_file: &Path, clients: &[ClientFile]) -> anyhow::Result<()> {
+/// Checks that an earlier import of a private service has put the same `clients` into `copies`.
+fn check_copied_clients(
+    key_file: &Path,
+    copies: &Path,
+    clients: &[ClientFile],
+) -> anyhow::Result<()> {
     let keys = |files: &[ClientFile]| BTreeSet::from_iter(files.iter().map(|it| it.key));
-    let copies = || client_files(key_file.parent().unwrap_or(key_file));
     ensure!(
-        clients.is_empty() || keys(&copies()?) == keys(clients),
+        clients.is_empty()
+            || (copies.exists() && keys(&client_keys::read_files(copies)?) == keys(clients)),
         "{} has this key already, but the clients in {} differ from tor's; compare them",
         printable_path(key_file),
-        printable_path(&key_file.with_file_name(AUTHORIZED_CLIENTS))
+        printable_path(copies)
     );
     Ok(())
 }
@@ -156,7 +201,7 @@ fn read_master_key(
         "key {shown_key}: other users have access to it; chmod 600 it"
     );
     let parsed = if path.ends_with(TOR_KEY_FILE) {
-        // A file of this name that is cut off must not pass for a seed.
+        // tor reads no other form from this file, so any other is not the key that it has served.
         let key = MasterKey::from_tor_file_bytes(&bytes);
         key.map(|key| (key, Some(KeyFormat::Tor))).map_err(Into::into)
     } else {
@@ -168,7 +213,7 @@ fn read_master_key(
         "key {shown_key}: it is the key of {}, and not of the address in its name",
         key.onion_address()
     );
-    let hostname = directory.join("hostname");
+    let hostname = directory.join(HOSTNAME_FILE);
     if hostname.exists() {
         let address = key.onion_address().to_string();
         ensure!(

@@ -57,6 +57,9 @@ enum TorrcKind {
 use TorrcKind::{List, Number, Switch, Text};
 use TorrcRule::{Control, Noted, Proxy, Refused, SingleOnion, Source, Warned};
 
+/// The option that can keep tor from publishing its services.
+pub(super) const PUBLISH: &str = "PublishHidServDescriptors";
+
 /// The rule for each group of options.
 const RULES: &[(&[&str], TorrcRule)] = &[
     (
@@ -98,10 +101,7 @@ const RULES: &[(&[&str], TorrcRule)] = &[
     (&["ClientUseIPv6"], Noted("nothing: only reachable_addrs in [arti.path_rules] allows IPv6")),
     (&["DirAuthority", "AlternateDirAuthority"], Refused(List, PRIVATE_NETWORK_REASON)),
     (&["TestingTorNetwork"], Refused(Switch(false), PRIVATE_NETWORK_REASON)),
-    (
-        &["PublishHidServDescriptors"],
-        Refused(Switch(true), "RustBalance would publish the services"),
-    ),
+    (&[PUBLISH], Refused(Switch(true), "RustBalance would publish the services")),
     (&["DisableNetwork"], Refused(Switch(false), "RustBalance would connect to Tor at once")),
     (
         &["BandwidthRate", "BandwidthBurst", "AccountingMax"],
