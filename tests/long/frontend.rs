@@ -8,7 +8,7 @@ use rustbalance_types::clock;
 use support::instances::order;
 use support::recovery::Fetched;
 use support::service::{Service, Spec};
-use support::upgrading::{self, GIVEN_UP, LoggedClient};
+use support::upgrading;
 
 /// The page behind C tor. RustBalance serves its built-in page.
 const TORS_PAGE: &[u8] = b"C tor";
@@ -110,8 +110,8 @@ fn beside_c_tor_no_visitor_is_lost_on_the_way_in_through_every_change_and_on_the
     let checker = checker.with_timeout(Duration::from_secs(20));
     wait_for_shares(&checker, frontend, |[_, ours]| ours == 0);
 
-    let visitor = LoggedClient::start(&lab, "visitor", "");
-    let ((), visits) = Fetched::during(&visitor.client, &frontend.hostname, || {
+    let visitor = lab.client("visitor").expect("a client starts");
+    let ((), visits) = Fetched::during(&visitor, &frontend.hostname, || {
         let both_serve = |after: &str| {
             println!("after {after}:");
             wait_for_shares(&checker, frontend, |[tors, ours]| tors > 0 && ours > 0);
@@ -146,7 +146,7 @@ fn beside_c_tor_no_visitor_is_lost_on_the_way_in_through_every_change_and_on_the
     });
     println!("{} of {} visitors were lost: {:?}", visits.failed.len(), visits.count, visits.failed);
     assert!(visits.count >= 200, "{visits:?}");
-    assert_eq!(visits.unexcused(visitor.count(GIVEN_UP)), 0, "{visits:#?}\n{}", service.log());
+    assert!(visits.failed.is_empty(), "{visits:#?}\n{}", service.log());
 }
 
 /// Proves that the points which OnionBalance has published stay open, however old its list is. It
