@@ -137,16 +137,14 @@ impl Remote {
                 };
                 fetch_at = clock::now() + jittered(wait);
             }
+            self.report(&view, verdict, timing.failures());
             if let Some(keys) = instance_keys.filter(|_| check_at <= clock::now()) {
-                if verdict == AddressVerdict::Pending {
-                    self.report(&view, verdict, timing.failures());
-                }
                 verdict = self.check_address(&view, &keys, verdict).await;
                 let is_published = verdict.objection().is_none();
                 let wait = if is_published { interval.max } else { interval.min };
                 check_at = clock::now() + jittered(wait);
+                self.report(&view, verdict, timing.failures());
             }
-            self.report(&view, verdict, timing.failures());
             let due_at = if view.has_descriptor() { fetch_at.min(check_at) } else { fetch_at };
             let until_due = due_at.saturating_duration_since(clock::now());
             let pause = if view.has_descriptor() && self.config.probe {
@@ -277,9 +275,7 @@ impl Remote {
                         "the remote instance leaves the descriptor: {reason}"
                     );
                 }
-                let is_pending = objection.is_some() && verdict == AddressVerdict::Pending;
-                let has_failed = view.has_descriptor() || failures >= limits::REMOTE_FAILURES_MAX;
-                let state = if has_failed && !is_pending {
+                let state = if view.has_descriptor() || failures >= limits::REMOTE_FAILURES_MAX {
                     ExternalState::Failed
                 } else {
                     ExternalState::Starting

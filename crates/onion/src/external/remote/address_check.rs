@@ -42,14 +42,10 @@ pub(super) enum VisitedAddress {
 /// What is known about whether an instance answers for our address.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum AddressVerdict {
-    /// No check has had a clear result yet. The instance is not published.
+    /// Nothing shows that it does not. The instance is published, also before the first check and
+    /// in a flood, so that no start waits for a visit.
     #[default]
-    Pending,
-    /// A visit under our address has got through.
     Answers,
-    /// No visit has got through under either address, as in a flood. That proves nothing, so the
-    /// instance is published.
-    Unreached,
     /// Every visit under the instance's own address has got through, and none under ours.
     OwnAddressOnly,
 }
@@ -58,8 +54,7 @@ impl AddressVerdict {
     /// Returns why the instance must not be published, if so.
     pub(super) fn objection(self) -> Option<&'static str> {
         match self {
-            AddressVerdict::Answers | AddressVerdict::Unreached => None,
-            AddressVerdict::Pending => Some("a visit checks that it answers for this address"),
+            AddressVerdict::Answers => None,
             AddressVerdict::OwnAddressOnly => Some(
                 "it answers only for its own address: its torrc needs \
                  HiddenServiceOnionBalanceInstance 1, and its ob_config this service's address as \
@@ -86,21 +81,16 @@ pub(super) async fn check<F: Future<Output = InstanceAnswer>>(
         futures::future::join(ours, visit(VisitedAddress::Instance, number))
     });
     let outcomes = join_all(pairs).await;
-    if outcomes.iter().any(|(ours, _)| *ours == InstanceAnswer::Served) {
-        AddressVerdict::Answers
-    } else if outcomes.iter().all(|pair| *pair == (InstanceAnswer::Silent, InstanceAnswer::Served))
-    {
+    if outcomes.iter().all(|pair| *pair == (InstanceAnswer::Silent, InstanceAnswer::Served)) {
         AddressVerdict::OwnAddressOnly
-    } else if outcomes.iter().any(|(_, own)| *own == InstanceAnswer::Served) {
-        previous
     } else {
-        AddressVerdict::Unreached
+        AddressVerdict::Answers
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::AddressVerdict::{Answers, OwnAddressOnly, Pending, Unreached};
+    use super::AddressVerdict::{Answers, OwnAddressOnly};
     use super::InstanceAnswer::{NotAsked, Served, Silent};
     use super::{VisitedAddress, check};
 
@@ -109,13 +99,11 @@ mod tests {
         let (silent, served) = ([Silent; 4], [Served; 4]);
         let flooded = [Silent, Served, Served, Silent];
         for (previous, ours, own, expected) in [
-            (Pending, served, silent, Answers),
-            (Pending, flooded, served, Answers),
-            (Pending, silent, served, OwnAddressOnly),
+            (Answers, served, silent, Answers),
+            (Answers, flooded, served, Answers),
             (Answers, silent, served, OwnAddressOnly),
-            (Pending, silent, silent, Unreached),
-            (Pending, [NotAsked; 4], [NotAsked; 4], Unreached),
-            (Pending, silent, flooded, Pending),
+            (Answers, silent, silent, Answers),
+            (Answers, [NotAsked; 4], [NotAsked; 4], Answers),
             (Answers, silent, flooded, Answers),
             (Answers, [NotAsked; 4], served, Answers),
             (OwnAddressOnly, silent, silent, OwnAddressOnly),
