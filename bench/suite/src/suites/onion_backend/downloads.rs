@@ -43,9 +43,11 @@ pub(super) fn measure(stage: &Stage, chain: &Chain) -> Result<Values> {
             !is_over.load(Relaxed)
         };
         while !is_over.load(Relaxed) {
+            let begun = Instant::now();
             match visitor.fetch_while(file, goes_on) {
                 Err(error) if error.is::<WrongByte>() => return Err(error),
-                Err(_) => {
+                Err(error) => {
+                    eprintln!("a download has failed after {:.1?}: {error:#}", begun.elapsed());
                     failed.fetch_add(1, Relaxed);
                     sleep(RETRY_PAUSE);
                 }
