@@ -10,16 +10,14 @@ use rustbalance_tor::virtual_hop;
 use rustbalance_types::probe_report::ProbeStepKind;
 use tokio::sync::{Mutex, oneshot};
 use tor_bytes::Writeable as _;
-use tor_cell::relaycell::RelayMsg as _;
 use tor_cell::relaycell::extend::CcRequest;
+use tor_cell::relaycell::hs::IntroduceAckStatus;
 use tor_cell::relaycell::hs::intro_payload::{IntroduceHandshakePayload, OnionKey};
 use tor_cell::relaycell::hs::pow::ProofOfWork;
-use tor_cell::relaycell::hs::{AuthKeyType, IntroduceAckStatus};
-use tor_cell::relaycell::msg::Introduce1;
 use tor_netdir::Timeliness;
 use tor_netdir::params::{FromInt32Saturating, NetParameters};
 use tor_netdoc::doc::hsdesc::{HsDesc, IntroPointDesc};
-use tor_proto::client::circuit::handshake::hs_ntor::{HsNtorClientState, HsNtorServiceInfo};
+use tor_proto::client::circuit::handshake::hs_ntor::HsNtorClientState;
 
 use super::steps::{StepError, StepFailure, StepLog, StepResult, failed};
 use crate::descriptor::period::ReadKeys;
@@ -146,22 +144,12 @@ impl DescribedService<'_> {
         point: &IntroPointDesc,
         payload: IntroduceHandshakePayload,
     ) -> StepResult<HsNtorClientState> {
-        // The MAC of the encrypted part also covers the part of the message before it.
-        let session_key = point.ipt_sid_key().as_bytes().to_vec();
-        let mut header: Vec<u8> = Vec::new();
-        let empty = Introduce1::new(AuthKeyType::ED25519_SHA3_256, session_key, Vec::new());
-        empty.encode_onto(&mut header).map_err(failed)?;
         let mut plaintext: Vec<u8> = Vec::new();
         payload.write_onto(&mut plaintext).map_err(failed)?;
-        let service = HsNtorServiceInfo::new(
-            point.svc_ntor_key().clone(),
-            point.ipt_sid_key().clone(),
-            self.keys.subcredential,
-        );
-        let handshake = HsNtorClientState::new(&mut rand::rng(), service);
-        let body = handshake.client_send_intro(&header, &plaintext).map_err(failed)?;
         self.pool.turn(self.purpose).await.map_err(failed)?;
-        match self.pool.introduce(point, body).await.map_err(failed)? {
+        let introduced = self.pool.introduce(point, self.keys.subcredential, &plaintext).await;
+        let (status, handshake) = introduced.map_err(failed)?;
+        match status {
             IntroduceAckStatus::SUCCESS => Ok((handshake, "passed on to the service".to_owned())),
             IntroduceAckStatus::NOT_RECOGNIZED => Err(StepError::UnknownPoint),
             status => Err(StepError::IntroductionRefused(status)),

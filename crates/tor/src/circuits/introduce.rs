@@ -7,8 +7,9 @@ use tor_bytes::Reader;
 use tor_cell::relaycell::RelayMsg as _;
 use tor_cell::relaycell::hs::{AuthKeyType, IntroduceAckStatus};
 use tor_cell::relaycell::msg::{AnyRelayMsg, Body, Introduce1, IntroduceAck};
-use tor_llcrypto::pk::ed25519;
+use tor_hscrypto::Subcredential;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
+use tor_proto::client::circuit::handshake::hs_ntor::{HsNtorClientState, HsNtorServiceInfo};
 use tor_proto::{MetaCellDisposition, MsgHandler, TargetHop};
 
 use super::CircuitError;
@@ -35,22 +36,39 @@ impl MsgHandler for AckHandler {
 }
 
 impl CircuitPool {
-    /// Send INTRODUCE1 with this encrypted `body` to `point`, and wait for the relay's answer,
-    /// without a timeout. The caller must first await [`Self::turn`], which waits until the rate
-    /// limit allows a new circuit.
+    /// Encrypt `payload` for the service with this `subcredential`, send it to `point` in an
+    /// INTRODUCE1, and wait for the relay's answer, without a timeout. Also returns the handshake,
+    /// which the service's RENDEZVOUS2 completes. The caller must first await [`Self::turn`], which
+    /// waits until the rate limit allows a new circuit.
     ///
     /// # Errors
     /// [`CircuitError`].
     pub async fn introduce(
         &self,
         point: &IntroPointDesc,
-        body: Vec<u8>,
+        subcredential: Subcredential,
+        payload: &[u8],
+    ) -> Result<(IntroduceAckStatus, HsNtorClientState), CircuitError> {
+        let key = point.ipt_sid_key();
+        let message =
+            |body| Introduce1::new(AuthKeyType::ED25519_SHA3_256, key.as_bytes().to_vec(), body);
+        let service =
+            HsNtorServiceInfo::new(point.svc_ntor_key().clone(), key.clone(), subcredential);
+        let handshake = HsNtorClientState::new(&mut rand::rng(), service);
+        // The MAC of the encrypted part also covers the part of the message before it.
+        let header = encode(message(Vec::new()))?;
+        let body = handshake.client_send_intro(&header, payload).map_err(not_encoded)?;
+        Ok((self.send_introduction(point, message(body)).await?, handshake))
+    }
+
+    async fn send_introduction(
+        &self,
+        point: &IntroPointDesc,
+        message: Introduce1,
     ) -> Result<IntroduceAckStatus, CircuitError> {
         let netdir = self.netdir()?;
         let target = netdir
             .circ_target_from_verbatim_linkspecs(point.link_specifiers(), point.ipt_ntor_key())?;
-        let key: &ed25519::PublicKey = point.ipt_sid_key().as_ref();
-        let message = Introduce1::new(AuthKeyType::ED25519_SHA3_256, key.as_bytes().to_vec(), body);
         if let Some(engine) = &self.engine {
             return introduce_on(&engine.circuit_to(&netdir, &target).await?, message).await;
         }
@@ -73,15 +91,20 @@ async fn introduce_on(
     circuit: &NativeCircuit,
     message: Introduce1,
 ) -> Result<IntroduceAckStatus, CircuitError> {
-    let mut data = Vec::new();
-    Body::encode_onto(message, &mut data).map_err(|error| CircuitError::Encode {
-        message: "INTRODUCE1",
-        problem: error.to_string(),
-    })?;
-    circuit.introduce(&data)?;
+    circuit.introduce(&encode(message)?)?;
     let answer = circuit.relay_answer().await;
     let decode = |data: Vec<u8>| {
         <IntroduceAck as Body>::decode_from_reader(&mut Reader::from_slice(&data)).ok()
     };
     answer.and_then(decode).map(|ack| ack.status()).ok_or(CircuitError::Closed("INTRODUCE_ACK"))
+}
+
+fn encode(message: Introduce1) -> Result<Vec<u8>, CircuitError> {
+    let mut data = Vec::new();
+    Body::encode_onto(message, &mut data).map_err(not_encoded)?;
+    Ok(data)
+}
+
+pub(super) fn not_encoded(error: impl std::fmt::Display) -> CircuitError {
+    CircuitError::Encode { message: "INTRODUCE1", problem: error.to_string() }
 }

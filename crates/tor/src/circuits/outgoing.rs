@@ -73,10 +73,7 @@ impl CircuitPool {
 
 impl WaitingCircuit {
     fn new(circuit: AnyOutgoing, point: &impl CircTarget) -> Result<WaitingCircuit, CircuitError> {
-        let specifiers = point.linkspecs().map_err(|error| CircuitError::Encode {
-            message: "INTRODUCE1",
-            problem: error.to_string(),
-        })?;
+        let specifiers = point.linkspecs().map_err(super::introduce::not_encoded)?;
         Ok(WaitingCircuit { circuit, onion_key: *point.ntor_onion_key(), specifiers })
     }
 

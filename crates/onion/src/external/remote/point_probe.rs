@@ -17,15 +17,14 @@
 
 use std::time::Duration;
 
+use futures::TryFutureExt as _;
 use rand::RngExt as _;
 use rustbalance_runtime as runtime;
 use rustbalance_tor::stack::CircuitPool;
 use rustbalance_tor::turns::Purpose;
-use tor_cell::relaycell::hs::{AuthKeyType, IntroduceAckStatus};
-use tor_cell::relaycell::msg::{Body as _, Introduce1};
+use tor_cell::relaycell::hs::IntroduceAckStatus;
 use tor_hscrypto::Subcredential;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
-use tor_proto::client::circuit::handshake::hs_ntor::{HsNtorClientState, HsNtorServiceInfo};
 
 use crate::limits;
 
@@ -76,28 +75,16 @@ async fn ask_repeatedly<F: Future<Output = Presence>>(
     presence
 }
 
-/// Returns the encrypted part of a probe's INTRODUCE1, whose payload is all padding.
-fn empty_introduction(point: &IntroPointDesc, subcredential: Subcredential) -> Option<Vec<u8>> {
-    let session_key = point.ipt_sid_key();
-    let mut header: Vec<u8> = Vec::new();
-    Introduce1::new(AuthKeyType::ED25519_SHA3_256, session_key.as_bytes().to_vec(), Vec::new())
-        .encode_onto(&mut header)
-        .ok()?;
-    let service =
-        HsNtorServiceInfo::new(point.svc_ntor_key().clone(), session_key.clone(), subcredential);
-    HsNtorClientState::new(&mut rand::rng(), service).client_send_intro(&header, &[]).ok()
-}
-
-/// Send one INTRODUCE1.
+/// Send one INTRODUCE1, whose payload is all padding.
 async fn ask(pool: &CircuitPool, point: &IntroPointDesc, subcredential: Subcredential) -> Presence {
     // Wait until the rate limit allows a new circuit. `Purpose::Poll` is the lowest priority.
     if let Err(error) = pool.turn(Purpose::Poll).await {
         tracing::debug!("probe of an introduction point: {error}");
         return Presence::Unknown;
     }
-    let Some(body) = empty_introduction(point, subcredential) else { return Presence::Unknown };
     let deadline = Duration::from_millis(limits::PROBE_MS_MAX);
-    match runtime::timeout(deadline, pool.introduce(point, body)).await {
+    let answer = pool.introduce(point, subcredential, &[]).map_ok(|(status, _)| status);
+    match runtime::timeout(deadline, answer).await {
         Ok(Ok(IntroduceAckStatus::NOT_RECOGNIZED)) => Presence::Gone,
         Ok(Ok(IntroduceAckStatus::SUCCESS)) => Presence::There,
         Ok(Ok(status)) => {
