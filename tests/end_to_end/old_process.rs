@@ -59,7 +59,7 @@ fn connect(port: u16) -> TcpStream {
 }
 
 /// Runs `rustbalance upgrade`, and returns the old process.
-fn upgrade(lab: &Lab, service: &Service) -> u64 {
+pub(crate) fn upgrade(lab: &Lab, service: &Service) -> u64 {
     let old = serving(service).expect("a process answers");
     run(service, &["upgrade"]);
     let new = serving(service).expect("the new process answers");
@@ -73,7 +73,7 @@ fn wait_for(service: &Service, what: &str, mut is_so: impl FnMut() -> bool) {
 }
 
 /// Stops the process that serves, and waits for its end.
-fn stop(service: &Service) {
+pub(crate) fn stop(service: &Service) {
     let last = serving(service).expect("a process answers");
     kill(process(last), Signal::SIGTERM).expect("it runs");
     wait_for(service, "the last process ends", || has_ended(last));

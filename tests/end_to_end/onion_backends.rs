@@ -11,6 +11,9 @@ use rustbalance_lab::{Lab, OnionService, OnionServiceSpec, wait_until};
 use serde_json::Value;
 use support::service::{Service, Spec, echo, echoes, reaches};
 
+use crate::clients::run;
+use crate::old_process::{stop, upgrade};
+
 /// The keys of Alice in RFC 7748, section 6.1.
 const PUBLIC: &str = "descriptor:x25519:QUQPACMJGCTVI5ELPXOLIPXXLIG36OQNEY4BV5HLUSUY5KU3JZVA\n";
 const SECRET: &str = "descriptor:x25519:O4DW2CTTDCSX2PAWYFZFDMTGIXPUYL4H5PAJSKVRO752KHNZFQVA\n";
@@ -142,4 +145,27 @@ fn checks_notice_a_frozen_backend_and_the_machine_that_takes_over() {
     wait_for(&front, "the check passes again", |backend| backend["state"] == "up");
     assert!(reaches(client, &front.onion), "{}", front.log());
     kill(pid, Signal::SIGKILL).expect("the process is ours");
+}
+
+#[test]
+fn a_stream_to_the_backend_outlives_a_change_of_turbo_and_an_upgrade() {
+    let (lab, client) = crate::lab();
+    let directory = tempfile::tempdir().expect("a temporary directory can be made");
+    let (_tor, address) = tor_for(lab, directory.path(), &echo());
+    let front = front_end(lab, &address);
+    wait_until_served(client, &front);
+    let mut open = client.stream(&front.onion, 80, &fresh_user()).expect("the front end is there");
+    let mut assert_served = |after: &str| {
+        assert!(echoes(&mut open, 100_000), "the open stream, after {after}\n{}", front.log());
+        let are_served = (0..4).all(|_| reaches(client, &front.onion));
+        assert!(are_served, "new visitors, after {after}\n{}", front.log());
+    };
+    run(&front, &["turbo", "set", "3"]);
+    assert_served("more instances");
+    upgrade(lab, &front);
+    assert_served("an upgrade");
+    run(&front, &["turbo", "set", "1"]);
+    assert_served("fewer instances");
+    drop(open);
+    stop(&front);
 }
