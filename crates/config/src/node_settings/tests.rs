@@ -102,7 +102,7 @@ fn each_key_is_carried_or_is_known_to_stay() {
         turbo ctor listen admin control log arti key credentials hostname_file \
         master_onion_addresses \
         remote_interval_min_s remote_interval_max_s clients remote client_key unlock \
-        stored_periods standby confirmed enabled name listen advertise weight rate_factor rate_floor half_life_s \
-        harm_percent rendezvous_floor busy_percent hold_s";
+        stored_periods standby confirmed enabled name listen advertise weight rate_factor \
+        rate_floor half_life_s harm_percent rendezvous_floor busy_percent hold_s";
     assert_eq!(staying.join(" "), expected);
 }
