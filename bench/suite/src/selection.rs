@@ -64,9 +64,9 @@ impl Suite {
 /// The cases of `--cases`, by their suites. A suite of which none is named runs its default ones.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Cases {
-    /// Those of `steady`.
+    /// The cases of `steady`.
     pub steady: Vec<steady::case::Case>,
-    /// Those of `onion-backend`.
+    /// The cases of `onion-backend`.
     pub onion_backend: Vec<onion_backend::Case>,
 }
 

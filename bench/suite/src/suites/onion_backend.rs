@@ -42,7 +42,7 @@ const START_TIME: Duration = Duration::from_secs(120);
 /// About the time of [`Case::Downloads`].
 const DOWNLOADS_TIME: Duration = Duration::from_secs(240);
 
-/// What is measured.
+/// A case of the suite.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Case {
     /// Sixteen downloads, a small page beside them, and the CPU for a byte.

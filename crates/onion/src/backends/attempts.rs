@@ -19,7 +19,7 @@ pub(super) struct AttemptRecord {
     refilled_at: Instant,
 }
 
-/// What was known when an attempt began.
+/// The record's counts when an attempt began.
 #[derive(Clone, Copy)]
 pub(super) struct BegunAttempt {
     successes: u64,

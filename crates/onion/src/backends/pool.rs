@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use crate::limits;
 
-/// What the pool asks a circuit.
+/// A circuit, as far as the pool knows it.
 pub(super) trait PoolCircuit: Clone {
     fn is_open(&self) -> bool;
 }
@@ -196,15 +196,7 @@ impl<C: PoolCircuit> BackendPool<C> {
     /// [`Self::note_answer`], and [`Self::release`] when the stream ends.
     pub(super) fn take(&mut self, tried: &[u64], wait: StreamWait, now: Instant) -> PoolChoice<C> {
         self.used_at = now;
-        let (fresh, target) = (self.fresh_count(), self.target(now));
-        let share = self.demand().div_ceil(target);
-        let streams_max = match wait {
-            _ if fresh >= target || self.circuits.len() >= 2 * self.circuits_max => usize::MAX,
-            StreamWait::NotYet if self.demand() <= limits::BACKEND_UNCROWDED_STREAMS => usize::MAX,
-            StreamWait::NotYet => share.max(limits::BACKEND_CROWDED_STREAMS),
-            StreamWait::Briefly => share,
-            StreamWait::TooLong => usize::MAX,
-        };
+        let streams_max = self.streams_max(wait, now);
         // A stream does not spend all its BEGINs on circuits that are probably dead.
         let worst =
             if tried.len() < 2 { CircuitStanding::Doubted } else { CircuitStanding::Replaced };
@@ -214,7 +206,7 @@ impl<C: PoolCircuit> BackendPool<C> {
         let Some(best) = usable.min_by_key(|of| (standing(of), of.streams, of.round_trip)) else {
             return PoolChoice::None;
         };
-        if best.streams >= streams_max {
+        if streams_max.is_some_and(|max| best.streams >= max) {
             return PoolChoice::Crowded;
         }
         if best.unanswered_begins == 0 {
@@ -283,6 +275,23 @@ impl<C: PoolCircuit> BackendPool<C> {
     pub(super) fn end(&mut self) -> Vec<C> {
         self.is_ended = true;
         self.circuits.drain(..).map(|pooled| pooled.circuit).collect()
+    }
+
+    /// Returns the number of streams from which a circuit is crowded for a further one; `None` if
+    /// that stream is not to wait.
+    fn streams_max(&self, wait: StreamWait, now: Instant) -> Option<usize> {
+        let target = self.target(now);
+        if self.fresh_count() >= target || self.circuits.len() >= 2 * self.circuits_max {
+            return None;
+        }
+        let demand = self.demand();
+        let share = demand.div_ceil(target);
+        match wait {
+            StreamWait::NotYet => (demand > limits::BACKEND_UNCROWDED_STREAMS)
+                .then(|| share.max(limits::BACKEND_CROWDED_STREAMS)),
+            StreamWait::Briefly => Some(share),
+            StreamWait::TooLong => None,
+        }
     }
 
     /// Returns the number of fresh circuits that the load calls for.

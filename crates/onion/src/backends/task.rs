@@ -23,6 +23,7 @@ use rustbalance_types::probe_report::ProbeStepKind;
 use rustbalance_types::stream::BackendOnion;
 use rustbalance_types::sync::Mutex;
 use tokio::sync::Notify;
+use tor_netdoc::doc::hsdesc::HsDesc;
 
 use super::attempts::{AskingCore, AttemptRecord, BegunAttempt};
 use super::descriptor::DescriptorCache;
@@ -32,7 +33,7 @@ use crate::client::steps::{StepError, StepFailure, StepLog, redacted_ascii};
 use crate::limits;
 use crate::puzzle::v1;
 
-/// What the cores share of one backend.
+/// The state of one backend that all cores share.
 pub(super) struct OnionBackend {
     target: BackendOnion,
     /// The circuits of each core that has a task.
@@ -134,7 +135,8 @@ impl PoolTask {
         let had_circuit = pool.has_circuit(now);
         cells.into_iter().for_each(|(serial, cells)| pool.note_cells(serial, cells, now));
         let ended = pool.review(now);
-        let (is_back, is_ended) = (!had_circuit && pool.has_circuit(now), pool.is_ended);
+        let is_back = !had_circuit && pool.has_circuit(now);
+        let is_ended = pool.is_ended;
         drop(pool);
         ended.iter().for_each(|circuit| circuit.close());
         if is_back {
@@ -189,8 +191,7 @@ impl PoolTask {
         is_late: &mut bool,
     ) -> Result<OutgoingCircuit, StepFailure> {
         let OnionBackend { target, descriptor, join_times, .. } = &*self.backend;
-        let setbacks = begun.setbacks;
-        let is_doubted = setbacks >= limits::BACKEND_SETBACKS_FOR_FETCH;
+        let is_doubted = begun.setbacks >= limits::BACKEND_SETBACKS_FOR_FETCH;
         let descriptor = descriptor.get(tor, target, is_doubted).await;
         let descriptor =
             descriptor.map_err(|error| StepFailure { step: ProbeStepKind::Hsdir, error })?;
@@ -202,13 +203,7 @@ impl PoolTask {
             // This process holds keys, so it compiles no puzzle from the network to machine code.
             may_compile: false,
         };
-        let effort =
-            v1::suggested_effort(&descriptor.content, clock::wall()).map_or(0, |suggested| {
-                let raises = 0..setbacks.min(limits::BACKEND_EFFORT_RAISES_MAX);
-                raises.fold(suggested.min(limits::CLIENT_PROBE_EFFORT_MAX), |last, _| {
-                    raised_effort(last)
-                })
-            });
+        let effort = effort(&descriptor.content, begun.setbacks);
         let log =
             StepLog::new(clock::now(), Duration::from_secs(limits::BACKEND_ATTEMPT_SECONDS_MAX));
         let proof = service.proof(&log, effort).await?;
@@ -253,6 +248,16 @@ impl PoolTask {
             *refusals = (refusals.0 + 1, cause);
         }
     }
+}
+
+/// Returns the effort for an attempt after so many `setbacks`; 0 without a puzzle.
+fn effort(descriptor: &HsDesc, setbacks: u32) -> u32 {
+    let Some(suggested) = v1::suggested_effort(descriptor, clock::wall()) else { return 0 };
+    let mut effort = suggested.min(limits::CLIENT_PROBE_EFFORT_MAX);
+    for _ in 0..setbacks.min(limits::BACKEND_EFFORT_RAISES_MAX) {
+        effort = raised_effort(effort);
+    }
+    effort
 }
 
 impl Drop for PoolTask {

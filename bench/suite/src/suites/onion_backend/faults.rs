@@ -33,14 +33,14 @@ const CONSENSUS_TIME: Duration = Duration::from_secs(45);
 /// second of two DESTROY cells that it gets at once.
 const STEP_PAUSE: Duration = Duration::from_millis(20);
 
-/// What happens to the backend.
+/// A fault of the backend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// It closes its circuits, and does not answer the next introduction.
+    /// The backend closes its circuits, and does not answer the next introduction.
     Introduction,
-    /// It closes its circuits, soon after a new time period has begun.
+    /// The backend closes its circuits, soon after a new time period has begun.
     Period,
-    /// It freezes with its links open, and another machine publishes its address.
+    /// The backend freezes with its links open, and another machine publishes its address.
     Takeover,
 }
 
@@ -55,9 +55,9 @@ struct Outcome {
 
 /// Requests at a fixed rate, of which none waits for another.
 struct Requests<'a> {
-    /// They take turns.
+    /// The visitors, who take turns.
     visitors: &'a [Visitor],
-    /// What they ask for.
+    /// The page that they ask for.
     page: &'a Arc<WebFile>,
     /// When the first began.
     first: Instant,

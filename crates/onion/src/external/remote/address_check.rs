@@ -39,7 +39,7 @@ pub(super) enum VisitedAddress {
     Instance,
 }
 
-/// What is known about whether an instance answers for our address.
+/// Whether an instance answers for our address, as far as checks have shown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum AddressVerdict {
     /// Nothing shows that it does not. The instance is published, also before the first check and
