@@ -1,12 +1,14 @@
 //! The loads, and what each has to show.
 
+mod neighbours;
+
 use std::ops::Range;
 use std::time::Duration;
 
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
-use super::world::{Uplink, Visit, World};
+use super::world::{Uplink, Visit, Visitor, World};
 use crate::CircuitPreference;
 use crate::limits::BUILD_CELLS;
 use crate::message::DATA_BYTES_MAX;
@@ -23,6 +25,7 @@ const PAGE: Visit = Visit {
     patience: Duration::from_secs(30),
     reads: true,
     returns: false,
+    skips_after: None,
     preference: CircuitPreference::Normal,
     effort: 0,
 };
@@ -201,7 +204,14 @@ fn small_pages_chat_and_steady_streams_pass_a_crowd() {
         for (per_second, visit) in groups {
             crowd.add(per_second * crowd.uplink.mbit / 4.0, CROWD_SECONDS, |_| visit);
         }
-        groups.map(|(_, visit)| crowd.served(visit.group, COUNTED_SECONDS))
+        let served = groups.map(|(_, visit)| crowd.served(visit.group, COUNTED_SECONDS));
+        for (number, visitor) in crowd.world.visitors.iter().enumerate() {
+            let Visitor { visit, arrival, is_served, received_bytes, .. } = visitor;
+            if visit.group == "steady" && !keeps_equal_shares {
+                println!("{number} came at {arrival:.0?}: {received_bytes} bytes, {is_served}");
+            }
+        }
+        served
     });
     println!("small, chat, steady: {ours:.0?} % served, and {equal:.0?} % with equal shares");
     assert!(ours.iter().all(|served| *served >= 95.0), "{ours:?}");

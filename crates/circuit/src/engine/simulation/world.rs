@@ -31,7 +31,6 @@ const STEP: Duration = Duration::from_millis(10);
 const ROUND_TRIP_MS: std::ops::Range<u64> = 300..900;
 /// The builds that a core has under way at most.
 const BUILDS_MAX: usize = 512;
-const STREAM_ID: u16 = 1;
 /// The public network's values, with the cap on cells in flight.
 const VEGAS: VegasParameters = VegasParameters { cwnd_max: 868, ..VegasParameters::PUBLIC_NETWORK };
 
@@ -59,6 +58,8 @@ pub(super) struct Visit {
     pub(super) reads: bool,
     /// Whether a visitor who is served comes back at once, on a new circuit.
     pub(super) returns: bool,
+    /// At this interval, the visitor ends its stream and asks again on the same circuit.
+    pub(super) skips_after: Option<Duration>,
     pub(super) preference: CircuitPreference,
     pub(super) effort: u32,
 }
@@ -73,6 +74,7 @@ pub(super) struct Visitor {
     has_left: bool,
     circuit: Option<(CircuitKey, Run)>,
     has_begun: bool,
+    stream_id: u16,
     stream: Option<StreamKey>,
     unwritten_bytes: usize,
     data_cells: u32,
@@ -84,6 +86,7 @@ enum Action {
     /// The circuit has reached the rendezvous point.
     Join(ClientArrival),
     Begin,
+    Skip,
     /// The backend produces the part with this number.
     Produce(u32),
     Receive(usize),
@@ -163,6 +166,7 @@ impl World {
             has_left: false,
             circuit: None,
             has_begun: false,
+            stream_id: 0,
             stream: None,
             unwritten_bytes: 0,
             data_cells: 0,
@@ -208,10 +212,7 @@ impl World {
             }
             Action::Join(arrival) => self.build_circuit(number, arrival),
             Action::Begin if visitor.has_left => self.plan(self.time, number, Action::Destroy),
-            Action::Begin => {
-                visitor.has_begun = true;
-                self.send(number, command::BEGIN, STREAM_ID, b":80\0");
-            }
+            Action::Begin => self.begin_stream(number),
             Action::Produce(part) => {
                 visitor.unwritten_bytes += bytes;
                 if part < parts && !visitor.has_left {
@@ -219,7 +220,8 @@ impl World {
                 }
                 self.write(number);
             }
-            Action::Receive(_) | Action::Expect(_) if visitor.has_left => {}
+            Action::Receive(_) | Action::Expect(_) | Action::Skip if visitor.has_left => {}
+            Action::Skip => self.skip(number),
             Action::Receive(length) => {
                 visitor.received_bytes += length;
                 if visitor.received_bytes == bytes * parts as usize {
@@ -279,13 +281,36 @@ impl World {
         visitor.circuit = Some((key, Run { hop, cells: 0..0, recognized: 0 }));
     }
 
+    fn begin_stream(&mut self, number: usize) {
+        let visitor = &mut self.visitors[number];
+        visitor.has_begun = true;
+        visitor.stream_id += 1;
+        let Visitor { visit, stream_id, .. } = *visitor;
+        self.send(number, command::BEGIN, stream_id, b":80\0");
+        if let Some(interval) = visit.skips_after {
+            self.plan(self.time + interval, number, Action::Skip);
+        }
+    }
+
+    /// Replaces a visitor's stream with a new one.
+    fn skip(&mut self, number: usize) {
+        let now = self.now();
+        self.send(number, command::END, self.visitors[number].stream_id, &[reason::DONE]);
+        let visitor = &mut self.visitors[number];
+        visitor.unwritten_bytes = 0;
+        if let Some(stream) = visitor.stream.take() {
+            self.cores[number % 2].0.end(stream, reason::MISC, now);
+        }
+        self.begin_stream(number);
+    }
+
     /// Ends a visit: every second one with an END, and the others by closing the circuit alone.
     fn leave(&mut self, number: usize) {
         let visitor = &mut self.visitors[number];
         visitor.has_left = true;
-        let Visitor { visit, has_begun, is_served, .. } = *visitor;
+        let Visitor { visit, has_begun, is_served, stream_id, .. } = *visitor;
         if has_begun && number % 4 < 2 {
-            self.send(number, command::END, STREAM_ID, &[reason::DONE]);
+            self.send(number, command::END, stream_id, &[reason::DONE]);
             self.plan(self.time + Duration::from_secs(20), number, Action::Destroy);
         } else if has_begun {
             self.plan(self.time, number, Action::Destroy);
