@@ -16,9 +16,9 @@ pub const HYDRA_RATE_FLOOR_DEFAULT: u32 = 5;
 pub const HYDRA_RATE_FLOOR_MAX: u32 = 100_000;
 /// The half-life of the baseline's moving average.
 pub const HYDRA_HALF_LIFE_SECONDS_DEFAULT: u64 = 1800;
-/// The shortest half-life. A flood raises the baseline until the flood is detected, which may take
-/// twice `HYDRA_HOLD_SECONDS_MAX`. With this half-life, the baseline rises by only a fortieth of
-/// the flood's rate before the detection.
+/// The shortest half-life. A flood may raise the baseline until the flood is detected, which may
+/// take twice `HYDRA_HOLD_SECONDS_MAX`. With this half-life, the baseline rises by at most a
+/// fortieth of the threshold before the detection.
 pub const HYDRA_HALF_LIFE_SECONDS_MIN: u64 = 300;
 /// The longest half-life.
 pub const HYDRA_HALF_LIFE_SECONDS_MAX: u64 = 86_400;
@@ -32,7 +32,8 @@ pub const HYDRA_HOLD_SECONDS_DEFAULT: u64 = 5;
 pub const HYDRA_HOLD_SECONDS_MAX: u64 = 5;
 /// The divisor for pauses in a flood. The detector measures how long the rate has been high. During
 /// a pause, it subtracts the pause's length divided by this number. So bursts are not detected if
-/// the pauses are this many times as long as the bursts.
+/// the pauses are this many times as long as the bursts. Likewise, each second of a flood adds this
+/// many seconds to the time for which the instance still counts as flooded afterwards.
 pub(crate) const HYDRA_PAUSE_DIVISOR: u32 = 4;
 /// A high rate is a flood only if it does *harm*. It counts as harm if this percentage of
 /// introductions, or of rendezvous, fails.
@@ -47,10 +48,14 @@ pub const HYDRA_RENDEZVOUS_FLOOR_DEFAULT: u32 = 50;
 pub const HYDRA_RENDEZVOUS_FLOOR_MAX: u32 = 100_000;
 /// The CPU load, in percent, at which a core with growing queues counts as harmed.
 pub const HYDRA_BUSY_PERCENT_DEFAULT: u8 = 90;
-/// A flood counts as over after this time without harm, even if the rate is still high. The
+/// A long flood counts as over after this time without harm, even if the rate is still high. The
 /// baseline is frozen during a flood, so a high rate may only mean that there are more honest
 /// clients now.
 pub(crate) const HYDRA_RECOVERY_SECONDS: u64 = 300;
+/// The same for the shortest flood. A steady flood shows its harm at least once in each window.
+pub(crate) const HYDRA_RECOVERY_SECONDS_MIN: u64 = HYDRA_HARM_SECONDS_MAX;
+
+const _: () = assert!(HYDRA_RECOVERY_SECONDS_MIN <= HYDRA_RECOVERY_SECONDS);
 
 // Hydra's swaps.
 

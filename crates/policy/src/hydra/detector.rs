@@ -5,6 +5,13 @@
 //!
 //! Many clients alone are not a flood. Harm at a usual rate is a fault, which `node::health`
 //! handles. `node::hydra` polls one [`Detector`] for each instance.
+//!
+//! The attacker chooses the input, so two rules bound what little traffic can do:
+//!
+//! * A flood counts for a time in proportion to its length. So a trickle cannot keep an instance
+//!   flooded.
+//! * Only served clients raise the baseline, and no faster than a rate at the threshold would. So a
+//!   burst cannot hide a later flood.
 
 use std::time::{Duration, Instant};
 
@@ -64,9 +71,8 @@ pub struct Detector {
     high_for: Duration,
     /// The first sample of the window in which harm is measured.
     harm_window_start: Option<FloodSample>,
-    /// When the current stretch without harm began; `None` while there is harm.
-    harmless_since: Option<Instant>,
-    flooded: bool,
+    /// How much longer the instance counts as flooded, if the flood stops now.
+    recovery_left: Duration,
 }
 
 impl Detector {
@@ -82,7 +88,7 @@ impl Detector {
 
     /// Whether the instance is flooded.
     pub fn is_flooded(&self) -> bool {
-        self.flooded
+        !self.recovery_left.is_zero()
     }
 
     /// Raise the baseline to at least `baseline`, when this instance takes over another's clients.
@@ -99,7 +105,7 @@ impl Detector {
     /// rate is usual again on a node that is not published.
     pub fn note_role(&mut self, role: Role, standing: NodeStanding) {
         let has_moved_on = !standing.may_be_published() && self.high_for.is_zero();
-        if self.flooded && (role == Role::Closed || has_moved_on) {
+        if self.is_flooded() && (role == Role::Closed || has_moved_on) {
             self.reset();
         }
     }
@@ -115,7 +121,8 @@ impl Detector {
         }
         let rate = counts.introductions.saturating_sub(last.counts.introductions) as f64 / seconds;
         let usual = self.baseline.max(f64::from(rules.rate_floor));
-        if rate > usual * f64::from(rules.rate_factor) {
+        let threshold = usual * f64::from(rules.rate_factor);
+        if rate > threshold {
             let start = self.high_period.map_or(last, |period| period.start);
             self.high_period = Some(HighRatePeriod { start, last_high_at: now });
             self.high_for = (self.high_for + since_last).min(rules.hold);
@@ -129,18 +136,21 @@ impl Detector {
         }
         let harmed =
             self.is_harmed(sample, last, rules) || self.is_harmed_since_rise(sample, rules);
-        self.flooded |= harmed && self.high_for >= rules.hold;
-        // A flood ends after some time without harm, even if the rate stays high.
-        if harmed {
-            self.harmless_since = None;
+        self.recovery_left = if harmed && self.high_for >= rules.hold {
+            (self.recovery_left + since_last * limits::HYDRA_PAUSE_DIVISOR).clamp(
+                Duration::from_secs(limits::HYDRA_RECOVERY_SECONDS_MIN),
+                Duration::from_secs(limits::HYDRA_RECOVERY_SECONDS),
+            )
         } else {
-            let since = *self.harmless_since.get_or_insert(now);
-            let recovery_time = Duration::from_secs(limits::HYDRA_RECOVERY_SECONDS);
-            self.flooded &= now.saturating_duration_since(since) < recovery_time;
-        }
-        if !self.flooded {
+            self.recovery_left.saturating_sub(since_last)
+        };
+        if !self.is_flooded() {
+            // Introductions that are not served still keep the baseline from falling. Otherwise a
+            // long fault would make the usual rate look like a flood.
+            let served = served_between(&last.counts, &counts) as f64 / seconds;
+            let credible = rate.min(served.max(usual)).min(threshold);
             let half_lives = since_last.div_duration_f64(rules.half_life);
-            self.baseline += (rate - self.baseline) * (1.0 - 0.5_f64.powf(half_lives));
+            self.baseline += (credible - self.baseline) * (1.0 - 0.5_f64.powf(half_lives));
         }
     }
 
@@ -171,6 +181,14 @@ impl Detector {
         }
         harmed
     }
+}
+
+/// Returns an upper bound of the instance's clients that were served between two samples. The count
+/// of rendezvous covers all instances.
+fn served_between(from: &Counts, to: &Counts) -> u64 {
+    let introductions = to.introductions.saturating_sub(from.introductions);
+    let valid = introductions.saturating_sub(to.useless.saturating_sub(from.useless));
+    valid.min(to.rendezvous.saturating_sub(from.rendezvous))
 }
 
 /// Whether the introductions between two samples have done harm.

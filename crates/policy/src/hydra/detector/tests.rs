@@ -1,5 +1,7 @@
 //! Honest days and floods.
 
+mod attacks;
+
 use std::time::{Duration, Instant};
 
 use rand::rngs::SmallRng;
@@ -17,6 +19,8 @@ struct Second {
     introductions: u64,
     /// Of these, those that make no sense.
     useless: u64,
+    /// Of these, those that proof of work refuses.
+    refused: u64,
     /// Rendezvous that fail, of those that are built for the others.
     failed: u64,
     /// Introductions that are dropped.
@@ -52,7 +56,7 @@ impl Instance {
         counts.introductions += second.introductions;
         counts.useless += second.useless;
         counts.failed += second.failed;
-        counts.rendezvous += second.introductions - second.useless - second.failed;
+        counts.rendezvous += second.introductions - second.useless - second.refused - second.failed;
         counts.dropped += second.dropped;
         counts.waiting = second.waiting;
         counts.busy += Duration::from_millis(second.busy * 10);
@@ -225,6 +229,13 @@ fn what_is_usual_is_known_from_the_instance_whose_place_is_taken() {
 }
 
 #[test]
+fn hours_in_which_no_client_can_be_served_are_no_flood() {
+    let mut instance = Instance::new(100.0);
+    let outage = Second { introductions: 100, failed: 100, ..Second::default() };
+    assert!((0..4 * 3600).all(|_| !instance.pass(outage)));
+}
+
+#[test]
 fn no_honest_day_is_a_flood() {
     let days =
         std::env::var("RUSTBALANCE_TEST_DAYS").map_or(20, |text| text.parse().expect("days"));
@@ -251,7 +262,7 @@ fn no_honest_day_is_a_flood() {
             let failed = some(fails, introductions - useless).min(introductions - useless);
             let busy = if is_rush { 80 } else { 5 };
             let waiting = introductions / 10;
-            let second = Second { introductions, useless, failed, dropped: 0, busy, waiting };
+            let second = Second { introductions, useless, failed, busy, waiting, ..<_>::default() };
             assert!(!instance.pass(second), "day {day}: {second:?}");
         }
     }
