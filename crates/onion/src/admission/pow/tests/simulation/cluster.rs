@@ -20,7 +20,7 @@ use rustbalance_policy::roulette::Rules;
 use rustbalance_status::RouletteLevel;
 use rustbalance_types::clock;
 
-use self::attacker::{Aim, SimulatedFlood};
+use self::attacker::{Aim, Content, SimulatedFlood};
 use self::node::Presence;
 use self::world::SimulatedCluster;
 use super::clients::{Population, VisitedService as _};
@@ -40,6 +40,8 @@ enum ClusterShape {
     Roulette(usize),
     /// Three nodes without Roulette, of which one is a standby.
     Standby,
+    /// So many nodes without Roulette or a standby, so that all are published.
+    Plain(usize),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -64,15 +66,16 @@ struct ClusterOutcome {
 
 impl FloodCase {
     fn cluster(self, is_auto: bool, seed: u64, now: Instant) -> SimulatedCluster {
-        let (size, level) = match self.shape {
-            ClusterShape::Roulette(size) => (size, RouletteLevel::Calm),
-            ClusterShape::Standby => (3, RouletteLevel::Off),
+        let (size, level, standby) = match self.shape {
+            ClusterShape::Roulette(size) => (size, RouletteLevel::Calm, 1),
+            ClusterShape::Standby => (3, RouletteLevel::Off, 1),
+            ClusterShape::Plain(size) => (size, RouletteLevel::Off, 0),
         };
         let rules = Rules {
             level,
             draw: None,
             epoch: Duration::from_secs(EPOCH_SECONDS),
-            standby: 1,
+            standby,
             replaces: is_auto,
             swaps_per_hour: HYDRA_SWAPS_PER_HOUR_DEFAULT,
         };
@@ -108,26 +111,29 @@ impl FloodCase {
         let mut population =
             Population::new(VISITS_PER_SECOND, now + Duration::from_secs(CALM_SECONDS));
         let mut flood = None;
-        let mut counts = vec![0; cluster.nodes.len()];
+        let mut rates = vec![0; cluster.nodes.len()];
         let mut outcome = ClusterOutcome::default();
         for second in 0..CALM_SECONDS + self.seconds {
             let had_puzzle = cluster.descriptor().effort > 0;
             cluster.poll(now);
             if let Some(second) = second.checked_sub(CALM_SECONDS) {
                 let flood = flood.get_or_insert_with(|| SimulatedFlood::new(self.aim, &cluster));
-                counts = flood.poll(&cluster, second, now);
+                rates = flood.poll(&cluster, second, now);
                 disturb(&mut cluster, second, now);
             }
-            let is_flooded = self.aim != Aim::Surge && counts.iter().any(|count| *count > 0);
+            let is_flooded = self.aim != Aim::Surge && rates.iter().any(|rate| *rate > 0);
             outcome.has_dropped_puzzle |=
                 is_flooded && had_puzzle && cluster.descriptor().effort == 0;
             outcome.stands_by_after_s =
                 outcome.stands_by_after_s.max(longest_absence(&mut cluster, now));
-            for _ in 0..STEPS_PER_SECOND {
+            let content = flood.as_ref().map_or(Content::Invalid, |flood| flood.content);
+            for step in 0..STEPS_PER_SECOND {
                 now += STEP;
                 population.step(&mut cluster, now, &mut rng);
-                let effort = flood.as_ref().and_then(|flood| flood.effort);
-                for sender in cluster.serve(&counts, effort, now) {
+                // Over the steps of a second, these add up to the rate.
+                let counts: Vec<u64> =
+                    rates.iter().map(|rate| (rate + step) / STEPS_PER_SECOND).collect();
+                for sender in cluster.serve(&counts, content, now) {
                     if let Sender::Honest(attempt) = sender {
                         population.note_turn(attempt, now);
                     }
@@ -182,7 +188,8 @@ fn compare(has_puzzle: bool) {
     }
     let mut worse = Vec::new();
     for shape in shapes {
-        for aim in [OneNode, OldDescriptor, Following(5), Following(60), AllNodes, Surge] {
+        let paying = Aim::Paying { cores: 15 };
+        for aim in [OneNode, OldDescriptor, Following(5), Following(60), AllNodes, Surge, paying] {
             let case = FloodCase { shape, aim, has_puzzle, seconds: FLOOD_SECONDS };
             let [manual, auto] = [false, true].map(|is_auto| case.served_percent(is_auto));
             println!("{case:?}: manual serves {manual:.1} %, auto {auto:.1} %");
@@ -209,4 +216,15 @@ fn only_auto_escapes_a_flood_that_overwhelms_one_node_and_stays_on_the_old_descr
     let [manual, auto] = [false, true].map(|is_auto| case.served_percent(is_auto));
     println!("in the first two minutes, manual serves {manual:.1} %, auto {auto:.1} %");
     assert!(manual < 95.0 && auto >= 95.0);
+}
+
+#[test]
+fn pulses_that_only_cause_swaps_cost_hardly_a_visitor() {
+    let shape = ClusterShape::Roulette(3);
+    let case = FloodCase { shape, aim: Aim::Pulses, has_puzzle: false, seconds: FLOOD_SECONDS };
+    assert!(case.run(true, 1).swaps > 0, "the pulses are too weak");
+    let plain = FloodCase { shape: ClusterShape::Plain(3), ..case }.served_percent(false);
+    let defended = case.served_percent(true);
+    println!("without Hydra and Roulette {plain:.1} % are served, with them {defended:.1} %");
+    assert!(defended >= plain - 1.0);
 }

@@ -3,16 +3,22 @@
 use std::collections::BTreeSet;
 use std::time::Instant;
 
-use super::super::STEPS_PER_SECOND;
 use super::super::clients::VisitedService as _;
 use super::node::RENDEZVOUS_PER_SECOND;
 use super::world::{PointSet, SimulatedCluster};
+use crate::limits::{POW_EFFORT_MAX, POW_EFFORT_MIN};
 
 /// The introductions a second of a flood that does not pay.
 const UNPAID_RATE: u64 = 1_800;
 /// Above this effort, the solvers of a surge limit its rate.
 const SURGE_EFFORT: u64 = 100;
-/// The time between two fetches of a flood of all nodes.
+/// The effort that a core earns in a second.
+const CORE_EFFORT: u64 = 200;
+/// A pulse is just high and long enough to count as a flood. The pause lets the cluster forget it.
+const PULSE_RATE: u64 = 50;
+const PULSE_SECONDS: u64 = 6;
+const PULSE_PERIOD_SECONDS: u64 = 120;
+/// The time between two fetches of a flood of all nodes, and of a flood that pays.
 const FETCH_SECONDS: u64 = 5;
 /// A flood reaches each node this much later than the node before, so they report it apart.
 const STAGGER_SECONDS: u64 = 1;
@@ -31,13 +37,37 @@ pub(super) enum Aim {
     /// A crowd of real clients, as many as all nodes together can serve. They solve the puzzle, and
     /// fetch a descriptor only when all their points have closed.
     Surge,
+    /// The points of the latest descriptor, with all the solutions that so many cores find. Each is
+    /// just above the descriptor's effort.
+    Paying { cores: u64 },
+    /// One node of the latest descriptor, with the least traffic that makes Hydra swap it.
+    Pulses,
+}
+
+/// The kind of a flood's introductions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Content {
+    /// They do not decrypt.
+    Invalid,
+    /// They have a solution of this effort, and name rendezvous points that do not answer.
+    Hostile { effort: u32 },
+    /// They have a solution of this effort, and come from real clients.
+    Genuine { effort: u32 },
+}
+
+impl Content {
+    pub(super) fn effort(self) -> u32 {
+        match self {
+            Content::Invalid => 0,
+            Content::Hostile { effort } | Content::Genuine { effort } => effort,
+        }
+    }
 }
 
 pub(super) struct SimulatedFlood {
     aim: Aim,
     targets: BTreeSet<PointSet>,
-    /// The effort that a surge pays.
-    pub(super) effort: Option<u32>,
+    pub(super) content: Content,
 }
 
 impl SimulatedFlood {
@@ -48,12 +78,17 @@ impl SimulatedFlood {
             Aim::AllNodes => {
                 (0..cluster.nodes.len()).map(|node| PointSet { node, number: 0 }).collect()
             }
-            Aim::OldDescriptor | Aim::Following(_) | Aim::Surge => listed.collect(),
+            _ => listed.collect(),
         };
-        SimulatedFlood { aim, targets, effort: (aim == Aim::Surge).then_some(0) }
+        let content = match aim {
+            Aim::Surge => Content::Genuine { effort: 0 },
+            Aim::Pulses => Content::Invalid,
+            _ => Content::Hostile { effort: 0 },
+        };
+        SimulatedFlood { aim, targets, content }
     }
 
-    /// Returns the introductions for each node in each step of this `second` of the flood.
+    /// Returns the introductions for each node in this `second` of the flood.
     pub(super) fn poll(
         &mut self,
         cluster: &SimulatedCluster,
@@ -70,17 +105,33 @@ impl SimulatedFlood {
             Aim::AllNodes if second.is_multiple_of(FETCH_SECONDS) => self.targets.extend(listed),
             Aim::Surge if self.targets.is_empty() => {
                 self.targets = listed.collect();
-                self.effort = Some(cluster.descriptor().effort);
+                self.content = Content::Genuine { effort: cluster.descriptor().effort };
             }
+            Aim::Paying { .. } if second.is_multiple_of(FETCH_SECONDS) => {
+                self.targets = listed.collect();
+                let effort =
+                    (cluster.descriptor().effort + 1).clamp(POW_EFFORT_MIN, POW_EFFORT_MAX);
+                self.content = Content::Hostile { effort };
+            }
+            Aim::Pulses if second.is_multiple_of(PULSE_PERIOD_SECONDS) => {
+                self.targets = listed.take(1).collect();
+            }
+            Aim::Pulses if second % PULSE_PERIOD_SECONDS == PULSE_SECONDS => self.targets.clear(),
             _ => {}
         }
         let size = cluster.nodes.len();
-        let rate = self.effort.map_or(UNPAID_RATE, |effort| {
-            size as u64 * RENDEZVOUS_PER_SECOND * SURGE_EFFORT / SURGE_EFFORT.max(effort.into())
-        });
+        let effort = u64::from(self.content.effort());
+        let rate = match self.aim {
+            Aim::Surge => {
+                size as u64 * RENDEZVOUS_PER_SECOND * SURGE_EFFORT / SURGE_EFFORT.max(effort)
+            }
+            Aim::Paying { cores } => UNPAID_RATE.min(cores * CORE_EFFORT / effort),
+            Aim::Pulses => PULSE_RATE,
+            _ => UNPAID_RATE,
+        };
         let mut counts = vec![0; size];
         for target in self.targets.iter().filter(|at| second >= at.node as u64 * STAGGER_SECONDS) {
-            counts[target.node] += rate / STEPS_PER_SECOND / self.targets.len() as u64;
+            counts[target.node] += rate / self.targets.len() as u64;
         }
         counts
     }

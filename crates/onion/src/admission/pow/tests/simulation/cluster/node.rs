@@ -14,6 +14,7 @@ use rustbalance_types::role::Role;
 
 use super::super::STEPS_PER_SECOND;
 use super::super::service::{ESTABLISHING, Sender};
+use super::attacker::Content;
 use crate::admission::pow::effort::EffortControl;
 use crate::admission::pow::peer_efforts::PeerEfforts;
 use crate::admission::pow::queue::{Priority, SharedEffortQueue};
@@ -132,13 +133,22 @@ impl SimulatedNode {
 
     /// Drops the introductions of this step that the node cannot decrypt. Returns how many of the
     /// attacker's `count` are left.
-    pub(super) fn decrypt(&mut self, count: u64, now: Instant, rng: &mut StdRng) -> u64 {
+    pub(super) fn decrypt(
+        &mut self,
+        count: u64,
+        content: Content,
+        now: Instant,
+        rng: &mut StdRng,
+    ) -> u64 {
         if self.presence == Presence::Dead {
             self.visitors.clear();
             return 0;
         }
         self.counts.introductions += count + self.visitors.len() as u64;
-        self.drop_beyond(DECRYPTIONS_PER_SECOND / STEPS_PER_SECOND, count, now, rng)
+        let left = self.drop_beyond(DECRYPTIONS_PER_SECOND / STEPS_PER_SECOND, count, now, rng);
+        let useless = if content == Content::Invalid { left } else { 0 };
+        self.counts.useless += useless;
+        left - useless
     }
 
     /// Keeps about `room` of this step's introductions, each with the same chance. Returns how many

@@ -14,6 +14,7 @@ use rustbalance_types::name32::Name32;
 use super::super::STEPS_PER_SECOND;
 use super::super::clients::{SimulatedDescriptor, VisitAttempt, VisitedService};
 use super::super::service::{Sender, UPLOADING};
+use super::attacker::Content;
 use super::node::{POINTS, Presence, RENDEZVOUS_PER_SECOND, SimulatedNode};
 use crate::limits::POW_UPDATE_SECONDS;
 use crate::publish::publisher::pacing::Pacing;
@@ -79,19 +80,15 @@ impl SimulatedCluster {
         }
     }
 
-    /// Runs one step, in which `flood` has the attacker's introductions for each node, all of this
-    /// `effort`, or `None` if it never pays. Returns the visitors whose rendezvous begins.
-    pub(super) fn serve(
-        &mut self,
-        flood: &[u64],
-        effort: Option<u32>,
-        now: Instant,
-    ) -> Vec<Sender> {
-        let decrypt =
-            |(node, count): (&mut SimulatedNode, &u64)| node.decrypt(*count, now, &mut self.rng);
+    /// Runs one step, in which `flood` has the attacker's introductions for each node. Returns the
+    /// visitors whose rendezvous begins.
+    pub(super) fn serve(&mut self, flood: &[u64], content: Content, now: Instant) -> Vec<Sender> {
+        let decrypt = |(node, count): (&mut SimulatedNode, &u64)| {
+            node.decrypt(*count, content, now, &mut self.rng)
+        };
         let flood: Vec<u64> = self.nodes.iter_mut().zip(flood).map(decrypt).collect();
         if self.has_puzzle {
-            self.serve_by_effort(&flood, effort, now)
+            self.serve_by_effort(&flood, content, now)
         } else {
             self.serve_by_chance(&flood, now)
         }
@@ -110,27 +107,27 @@ impl SimulatedCluster {
                 node.note_overload(now);
             }
             node.drop_beyond(room + elsewhere, *count, now, &mut self.rng);
+            node.counts.rendezvous += node.visitors.len() as u64;
             served.extend(node.visitors.drain(..).map(|(sender, _)| sender));
         }
         served
     }
 
     /// As `PowDefence::dispatch_queued`, on each node.
-    fn serve_by_effort(&mut self, flood: &[u64], effort: Option<u32>, now: Instant) -> Vec<Sender> {
+    fn serve_by_effort(&mut self, flood: &[u64], content: Content, now: Instant) -> Vec<Sender> {
         let mut served = Vec::new();
         for (node, count) in self.nodes.iter_mut().zip(flood) {
             let before = self.rng.random_range(0..=*count);
-            node.enqueue(Sender::Attacker, effort.unwrap_or(0), before, now);
+            node.enqueue(Sender::Attacker, content.effort(), before, now);
             for (sender, effort) in std::mem::take(&mut node.visitors) {
                 node.enqueue(sender, effort, 1, now);
             }
-            node.enqueue(Sender::Attacker, effort.unwrap_or(0), count - before, now);
+            node.enqueue(Sender::Attacker, content.effort(), count - before, now);
             while node.presence != Presence::Dead
                 && let Some((sender, _)) = node.queue.with(|queue| queue.pop(now))
             {
-                // An attacker who does not pay names rendezvous points that do not answer.
-                match sender {
-                    Sender::Attacker if effort.is_none() => node.counts.failed += 1,
+                match (sender, content) {
+                    (Sender::Attacker, Content::Hostile { .. }) => node.counts.failed += 1,
                     _ => node.counts.rendezvous += 1,
                 }
                 served.push(sender);
