@@ -111,6 +111,8 @@ pub(crate) struct Client {
     last_data_cell: (u16, usize),
     /// Full DATA cells that remain before the next cell with random padding.
     cells_until_padding: u16,
+    /// The stream of the last DATA cell in the queue.
+    last_data_stream: Option<u16>,
     /// The stream table, by stream ID.
     pub(crate) slots: BTreeMap<u16, Slot>,
     /// When `slots` reaches this size, expired slots are removed.
@@ -169,6 +171,7 @@ impl Client {
             is_scheduled: false,
             last_data_cell: (0, 0),
             cells_until_padding: CELLS_BETWEEN_PADDING.start,
+            last_data_stream: None,
             slots: BTreeMap::new(),
             sweep_at_len: 0,
             stream_count: 0,
@@ -228,33 +231,22 @@ impl Client {
         }
     }
 
-    /// Drop the queued DATA of a stream that the client has ended, and whose slot is free. Returns
-    /// whether the client has missed any cell, be it only CONNECTED.
-    pub(crate) fn drop_data(&mut self, stream: u16, memory: &mut BufferMemory) -> bool {
-        let is_missed =
-            |command, id| id == stream && matches!(command, command::DATA | command::CONNECTED);
-        if self.queued_cells() > limits::SEARCHED_CELLS_MAX || !self.queue.has_cell(is_missed) {
+    /// Drop all queued cells of a stream that the client has ended: arti closes its circuit if such
+    /// a cell comes some seconds later. Returns whether the client has missed DATA or CONNECTED.
+    pub(crate) fn drop_cells(&mut self, stream: u16, memory: &mut BufferMemory) -> bool {
+        if self.queued_cells() > limits::SEARCHED_CELLS_MAX
+            || !self.queue.has_cell(|_, id| id == stream)
+        {
             return false;
         }
-        // See `CELLS_BETWEEN_PADDING`. The DATA of other streams may rely on this stream's cells
-        // with random padding. Those then stay, and so do the cells before them, so that no stream
-        // ever has a gap. They go with the END that leaves no DATA that a client still wants.
-        let is_wanted = |command, id| match command {
-            command::DATA => self.slots.contains_key(&id),
-            // The slot of a stream that we have ended may expire before its DATA is sent.
-            command::END => id != stream,
-            _ => false,
-        };
-        let dropped = if self.queue.has_cell(is_wanted) {
-            let kept = self.queue.cells_through_short_data(stream, PADDED_CELL_DATA_BYTES);
-            self.queue.remove_data(kept, |id| id == stream, memory)
-        } else {
-            self.cells_until_padding = 0;
-            self.queue.remove_data(0, |_| true, memory)
-        };
-        self.window.note_dropped(dropped);
+        let is_missed =
+            |command, id| id == stream && matches!(command, command::DATA | command::CONNECTED);
+        let has_missed = self.queue.has_cell(is_missed);
+        self.window.note_dropped(self.queue.remove_stream(stream, memory));
+        // The last cell with random padding may be among the dropped ones.
+        self.cells_until_padding = 0;
         self.last_data_cell = (0, 0);
-        true
+        has_missed
     }
 
     /// Queue the SENDMEs that are due for received cells, unless a stream has too many unread
@@ -320,6 +312,10 @@ impl Client {
         }
         let mut cells = 0;
         while cells < cells_max && !rest.is_empty() {
+            // No stream relies on the random padding of another, whose cells may yet be dropped.
+            if self.last_data_stream.replace(stream).is_some_and(|last| last != stream) {
+                self.cells_until_padding = 0;
+            }
             let mut room = DATA_BYTES_MAX;
             let full_cells = (rest.len() / room).min(cells_max - cells);
             let full_cells = full_cells.min(self.cells_until_padding.into());
@@ -362,6 +358,7 @@ impl Client {
         self.answer.note_sent(cells_max.min(self.queued_cells()) as u32);
         self.queue.take(cells_max, batch, memory, rng);
         if self.queue.cells() == 0 {
+            self.last_data_stream = None;
             self.last_data_cell = (0, 0);
         }
     }

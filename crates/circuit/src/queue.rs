@@ -86,48 +86,31 @@ impl CellQueue {
             || copied.any(|message| condition(message.command, message.stream))
     }
 
-    /// Returns the number of copied cells up to and including the last DATA cell of `stream` that
-    /// has at most `bytes_max` bytes.
-    pub(crate) fn cells_through_short_data(&self, stream: u16, bytes_max: usize) -> usize {
-        let is_short = |message: Message<'_>| {
-            (message.command, message.stream) == (command::DATA, stream)
-                && message.data.len() <= bytes_max
-        };
-        let mut copied = self.copied.as_slice().as_chunks().0.iter();
-        copied.rposition(|cell| Message::of_tor1(cell).is_some_and(is_short)).map_or(0, |at| at + 1)
-    }
-
-    /// Remove the DATA cells of the streams for which `is_ended` holds, from among the cells that
-    /// follow the first `spared` copied ones. Returns how many were removed.
-    pub(crate) fn remove_data(
-        &mut self,
-        spared: usize,
-        is_ended: impl Fn(u16) -> bool,
-        memory: &mut BufferMemory,
-    ) -> usize {
-        let is_removed =
-            |message: Message<'_>| message.command == command::DATA && is_ended(message.stream);
+    /// Remove all cells of `stream`. Returns how many of them were DATA.
+    pub(crate) fn remove_stream(&mut self, stream: u16, memory: &mut BufferMemory) -> usize {
         let (cells, _) = self.copied.as_mut_slice().as_chunks_mut::<CELL_BYTES>();
         let mut read = 0;
         let mut kept = 0;
+        let mut removed_other = 0;
         // Moves the kept ones of the next `count` copied cells up; returns how many were kept.
         let mut compact = |count: usize| {
             let kept_before = kept;
             for _ in 0..count.min(cells.len() - read) {
-                if read < spared || !Message::of_tor1(&cells[read]).is_some_and(is_removed) {
-                    cells.copy_within(read..=read, kept);
-                    kept += 1;
+                match Message::of_tor1(&cells[read]).filter(|message| message.stream == stream) {
+                    Some(message) => removed_other += usize::from(message.command != command::DATA),
+                    None => {
+                        cells.copy_within(read..=read, kept);
+                        kept += 1;
+                    }
                 }
                 read += 1;
             }
             kept - kept_before
         };
         let mut copied_before = 0;
-        let mut position = 0;
         self.shared.retain_mut(|cells| {
-            position += cells.copied_before;
             copied_before += compact(cells.copied_before);
-            let is_dropped = position >= spared && is_ended(cells.stream);
+            let is_dropped = cells.stream == stream;
             if is_dropped {
                 memory.used_bytes -= cells.memory_bytes;
             } else {
@@ -138,7 +121,7 @@ impl CellQueue {
         compact(usize::MAX);
         self.copied.truncate(kept * CELL_BYTES, memory);
         let shared: usize = self.shared.iter().map(|cells| cells.data.len() / DATA_BYTES_MAX).sum();
-        std::mem::replace(&mut self.cells, kept + shared) - self.cells
+        std::mem::replace(&mut self.cells, kept + shared) - self.cells - removed_other
     }
 
     /// Append `data` as shared DATA cells, without copying it. Its length must be a multiple of a

@@ -43,7 +43,7 @@ impl Sender {
     /// Handles the client's END; returns whether the client has missed a cell.
     fn end(&mut self, stream: u16) -> bool {
         self.client.slots.remove(&stream);
-        self.client.drop_data(stream, &mut self.memory)
+        self.client.drop_cells(stream, &mut self.memory)
     }
 
     /// Returns the command, the stream and the length of each cell that is sent.
@@ -77,20 +77,21 @@ fn an_ended_stream_leaves_no_data_and_gives_window_and_memory_back() {
 }
 
 #[test]
-fn an_ended_stream_has_no_gap_and_the_last_end_drops_the_data_of_all() {
-    for (is_shared, is_other_ended) in [(false, false), (true, false), (true, true)] {
+fn no_cell_of_an_ended_stream_stays_among_those_of_another() {
+    for is_shared in [false, true] {
         let mut sender = Sender::new(0);
+        sender.client.queue_connected(1, false, &mut sender.memory);
         // The 51st cell has random padding.
         sender.write(1, 69 * 498 + PADDED_CELL_DATA_BYTES, is_shared);
-        sender.write(2, 498, is_shared);
-        sender.end(1);
-        let mut expected = vec![(command::DATA, 1, 498); 50];
-        expected.extend([(command::DATA, 1, PADDED_CELL_DATA_BYTES), (command::DATA, 2, 498)]);
-        if is_other_ended {
-            sender.end(2);
-            expected.clear();
+        sender.write(2, PADDED_CELL_DATA_BYTES + 498, is_shared);
+        for command in [command::SENDME, command::XOFF, command::END] {
+            let message = Message { command, stream: 1, data: &[] };
+            sender.client.queue_message(&message, &mut sender.memory);
         }
+        assert!(sender.end(1));
+        let expected = [(command::DATA, 2, PADDED_CELL_DATA_BYTES), (command::DATA, 2, 498)];
         assert_eq!(sender.send(usize::MAX), expected);
+        assert_eq!(sender.client.window.room(), WINDOW_CELLS as usize - 2);
         assert_eq!(sender.memory.used_bytes, 0);
     }
 }

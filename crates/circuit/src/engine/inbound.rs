@@ -188,7 +188,7 @@ impl NativeEngine {
             let is_blocked = open.is_some_and(|stream| stream.is_queued);
             let waits_for_link = is_blocked && client.queued_cells() > 0;
             client.has_woken_writer = false;
-            if client.drop_data(message.stream, &mut self.memory) || waits_for_link {
+            if client.drop_cells(message.stream, &mut self.memory) || waits_for_link {
                 self.abandon_answer(key, now);
             }
         }
