@@ -17,7 +17,7 @@ use rustbalance_circuit::handshake::{HandshakeKind, RelayKeys};
 use rustbalance_circuit::message::{DATA_BYTES_MAX, command};
 use rustbalance_circuit::{
     CircuitKey, ClientArrival, CloseCause, EngineEvent, Hop, LinkKey, NativeEngine, Parameters,
-    Rendezvous, StreamError, StreamKey, VegasParameters,
+    Rendezvous, ServiceKey, StreamError, StreamKey, VegasParameters,
 };
 use rustbalance_types::clock;
 
@@ -194,7 +194,11 @@ impl FuzzedEngine {
                     keys: &CLIENT_KEYS,
                     parameters: Parameters { fixed_window: 200, vegas },
                     streams_max: 5,
-                    arrival: ClientArrival { at: self.now, effort: 0 },
+                    arrival: ClientArrival {
+                        service: ServiceKey::named("site"),
+                        at: self.now,
+                        effort: 0,
+                    },
                 };
                 if self.engine.join_client(key, &rendezvous, self.now).is_ok() {
                     let increment = vegas.map_or(100, |vegas| vegas.sendme_inc as usize);

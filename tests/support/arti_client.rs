@@ -5,13 +5,14 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use arti_client::config::BoolOrAuto;
 use arti_client::{DataStream, IsolationToken, StreamPrefs, TorClient, TorClientConfig};
 use rustbalance_lab::Lab;
+use rustbalance_types::clock;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::time::timeout;
+use tokio::time::{timeout, timeout_at};
 use tor_config::sources::MustRead;
 use tor_config::{ConfigurationSource, ConfigurationSources};
 use tor_rtcompat::PreferredRuntime;
@@ -36,6 +37,34 @@ pub struct ArtiClient {
     client: Arc<TorClient<PreferredRuntime>>,
     /// Its files.
     _files: tempfile::TempDir,
+}
+
+/// A stream for blocking code. Dropping it sends END.
+pub struct ArtiStream<'a> {
+    /// The runtime of its client.
+    driver: &'a tokio::runtime::Runtime,
+    /// arti's stream.
+    stream: DataStream,
+    /// Reads fail from this time on.
+    pub leaves_at: Instant,
+}
+
+impl io::Read for ArtiStream<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let read = async { timeout_at(self.leaves_at.into(), self.stream.read(buffer)).await };
+        self.driver.block_on(read)?
+    }
+}
+
+impl io::Write for ArtiStream<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.driver.block_on(self.stream.write_all(bytes))?;
+        io::Write::flush(self).map(|()| bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.driver.block_on(self.stream.flush())
+    }
 }
 
 /// Its configuration, from the tables that a service has for arti.
@@ -98,13 +127,20 @@ impl ArtiClient {
         })
     }
 
+    /// Opens a stream to port 80, on the circuit of this `user`.
+    pub fn stream(&self, onion: &str, user: IsolationToken) -> Result<ArtiStream<'_>, String> {
+        let stream = self.visit(onion, user, async |stream| Ok(stream))?;
+        let leaves_at = clock::now() + Duration::from_secs(FETCH_SECONDS_MAX);
+        Ok(ArtiStream { driver: &self.driver, stream, leaves_at })
+    }
+
     /// Open a stream to port 80, and use it.
-    fn visit(
+    fn visit<T>(
         &self,
         onion: &str,
         user: IsolationToken,
-        exchange: impl AsyncFnOnce(DataStream) -> io::Result<Vec<u8>>,
-    ) -> Result<Vec<u8>, String> {
+        exchange: impl AsyncFnOnce(DataStream) -> io::Result<T>,
+    ) -> Result<T, String> {
         let mut prefs = StreamPrefs::new();
         prefs.connect_to_onion_services(BoolOrAuto::Explicit(true));
         prefs.set_isolation(user);

@@ -4,11 +4,18 @@
 //!
 //! An answer is *abandoned* if its client leaves while its cells wait for a congested link. It is
 //! *complete* if it ends otherwise, and had data. [`crate::pressure`] counts both, and an
-//! overloaded link orders the answers by their [`AnswerRank`].
+//! overloaded service orders its answers by their [`AnswerRank`].
 
 use std::time::{Duration, Instant};
 
+use sha2::{Digest as _, Sha256};
+
 use crate::limits;
+
+/// Identifies an onion service, also in the next process of an upgrade. The services have equal
+/// shares of a congested link.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ServiceKey(pub [u8; 8]);
 
 /// The operator's verdict on a circuit, the lowest first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -25,6 +32,8 @@ pub enum CircuitPreference {
 /// The facts about a client's introduction that give its first answer a rank.
 #[derive(Clone, Copy, Debug)]
 pub struct ClientArrival {
+    /// The service that the client visits.
+    pub service: ServiceKey,
     /// When the introduction arrived.
     pub at: Instant,
     /// The verified effort of the client's proof of work; 0 without one.
@@ -49,7 +58,7 @@ pub(crate) enum AnswerStage {
     /// The answer has no data yet.
     Begun,
     HasData,
-    /// The answer was counted as abandoned. The circuit's other streams may still send.
+    /// The answer was abandoned. The circuit's other streams may still send.
     Abandoned,
 }
 
@@ -62,6 +71,7 @@ pub(crate) enum AnswerSize {
 
 /// The answer of one circuit.
 pub(crate) struct Answer {
+    pub(crate) service: ServiceKey,
     pub(crate) stage: AnswerStage,
     /// Must not change while the circuit waits in an overloaded link's order.
     pub(crate) rank: AnswerRank,
@@ -73,17 +83,39 @@ pub(crate) struct Answer {
     selected_cells: u32,
     /// Whether any answer of the circuit has had data.
     has_had_data: bool,
+    /// When an answer of the circuit last counted as abandoned.
+    counted_at: Option<Instant>,
+}
+
+impl ServiceKey {
+    /// Stands for all circuits on which we are the client. Together they have one service's share.
+    pub const OUTGOING: ServiceKey = ServiceKey([0; 8]);
+
+    /// Returns the key of the service with this name.
+    pub fn named(name: &str) -> ServiceKey {
+        let digest = Sha256::digest(name);
+        ServiceKey(std::array::from_fn(|index| digest[index]))
+    }
+}
+
+impl AnswerRank {
+    /// Whether the client has waited for [`limits::ANSWER_LASTING`] by the time `at`.
+    pub(crate) fn is_lasting(&self, at: Instant) -> bool {
+        self.began_at + limits::ANSWER_LASTING <= at
+    }
 }
 
 impl Answer {
-    pub(crate) fn new(ClientArrival { at, effort }: ClientArrival) -> Answer {
+    pub(crate) fn new(ClientArrival { service, at, effort }: ClientArrival) -> Answer {
         Answer {
+            service,
             stage: AnswerStage::None,
             rank: AnswerRank { preference: CircuitPreference::Normal, effort, began_at: at },
             preference_until: at,
             selection: None,
             selected_cells: 0,
             has_had_data: false,
+            counted_at: None,
         }
     }
 
@@ -128,6 +160,19 @@ impl Answer {
         matches!(self.stage, AnswerStage::Begun | AnswerStage::HasData)
     }
 
+    /// Whether the link's pressure counts the answer if it is abandoned now.
+    pub(crate) fn may_count_as_abandoned(&self, now: Instant) -> bool {
+        self.counted_at.is_none_or(|at| at + limits::ABANDONED_AGAIN_AFTER <= now)
+    }
+
+    /// Records that the client has abandoned the answer, and keeps its circuit.
+    pub(crate) fn abandon(&mut self, now: Instant) {
+        self.stage = AnswerStage::Abandoned;
+        if self.may_count_as_abandoned(now) {
+            self.counted_at = Some(now);
+        }
+    }
+
     /// Ends a verdict whose time is over.
     pub(crate) fn expire_preference(&mut self, now: Instant) {
         if self.preference_until <= now {
@@ -146,14 +191,15 @@ impl Answer {
 mod tests {
     use rustbalance_types::clock;
 
-    use super::{Answer, AnswerSize, ClientArrival, Duration};
+    use super::{Answer, AnswerSize, ClientArrival, Duration, ServiceKey};
     use crate::limits::SELECTED_CELLS_MAX;
 
     #[test]
     fn a_first_answer_ranks_by_its_introduction_and_a_later_one_by_its_own_beginning() {
         let start = clock::now();
         let at = |seconds| start + Duration::from_secs(seconds);
-        let mut answer = Answer::new(ClientArrival { at: start, effort: 0 });
+        let service = ServiceKey::named("site");
+        let mut answer = Answer::new(ClientArrival { service, at: start, effort: 0 });
         let mut rank_of_data_at = |second| {
             answer.resume(Duration::from_secs(10), at(second));
             answer.note_data();
@@ -166,7 +212,8 @@ mod tests {
     fn a_circuit_that_has_had_its_share_rises_neither_by_new_answers_nor_by_its_effort() {
         let start = clock::now();
         let at = |seconds| start + Duration::from_secs(seconds);
-        let mut answer = Answer::new(ClientArrival { at: start, effort: 8 });
+        let service = ServiceKey::named("site");
+        let mut answer = Answer::new(ClientArrival { service, at: start, effort: 8 });
         answer.note_data();
         let mut rank_after_half_a_share = |second| {
             answer.selection = Some((AnswerSize::Large, SELECTED_CELLS_MAX));

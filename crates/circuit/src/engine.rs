@@ -16,6 +16,7 @@
 //! link that accepts no cells blocks the streams' writes, and a circuit's cells never change their
 //! order.
 
+mod answer_order;
 mod answers;
 mod build;
 mod bulk;
@@ -41,10 +42,10 @@ pub use self::build::{BuildError, Rendezvous};
 use self::bulk::BulkQueue;
 pub use self::outbound::{BatchSize, LinkBatch};
 use self::overload::{BuildAllowance, LinkReview};
-use self::table::EngineTable;
+use self::table::{EngineTable, client};
 use crate::buffer::BufferMemory;
 use crate::cell::{self, Cell};
-use crate::circuit::{Circuit, Client, PendingHandshake};
+use crate::circuit::{Circuit, PendingHandshake};
 use crate::crypto::{CipherBackend, Run, Tag};
 use crate::event::{CircuitKey, CloseCause, EngineEvent, LinkKey, StreamError, StreamKey};
 use crate::handshake::{HandshakeKind, HandshakeReply, RelayKeys};
@@ -97,8 +98,9 @@ pub struct NativeEngine {
     batch: Batch,
     /// When cells were last received; [`NativeEngine::trim`] uses this as the current time.
     received_at: Option<Instant>,
-    build_allowance: BuildAllowance,
-    /// Whether an overloaded link is treated like any other, for comparison.
+    /// The links that had an overloaded service at their last review.
+    overloaded_links: Vec<LinkKey>,
+    /// Whether a congested link is treated like any other, for comparison.
     #[cfg(test)]
     keeps_equal_shares: bool,
 }
@@ -124,6 +126,7 @@ struct EngineLink {
     /// Shared with the other engines on the link.
     pressure: Arc<LinkPressure>,
     review: LinkReview,
+    build_allowance: BuildAllowance,
 }
 
 impl EngineLink {
@@ -189,7 +192,7 @@ impl NativeEngine {
             memory_bytes_max,
             batch: Batch::default(),
             received_at: None,
-            build_allowance: BuildAllowance::default(),
+            overloaded_links: Vec::new(),
             #[cfg(test)]
             keeps_equal_shares: false,
         }
@@ -211,7 +214,7 @@ impl NativeEngine {
         if link.is_in_sendable {
             self.sendable.retain(|listed| *listed != key);
         }
-        self.build_allowance.set_overloaded(key, false);
+        self.overloaded_links.retain(|listed| *listed != key);
         let mut circuits: Vec<CircuitKey> = link.circuits.into_values().collect();
         circuits.sort_unstable();
         circuits.into_iter().for_each(|circuit| self.close_with(circuit, CloseCause::LinkLost));
@@ -363,11 +366,6 @@ impl NativeEngine {
 
 /// A circuit, or one stream of an outgoing circuit.
 type MemoryUser = (CircuitKey, Option<StreamKey>);
-
-/// Returns a circuit's client; `None` if the circuit has closed or has no client.
-fn client(circuits: &mut EngineTable<Circuit>, key: CircuitKey) -> Option<&mut Client> {
-    circuits.get_mut(key.0)?.client.as_deref_mut()
-}
 
 /// Mark a stream as ended in both directions, and wake its reader and its writer.
 fn mark_ended(

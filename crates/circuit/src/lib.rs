@@ -31,7 +31,7 @@ mod queue;
 pub mod speed;
 mod stream;
 
-pub use self::answer::{CircuitPreference, ClientArrival};
+pub use self::answer::{CircuitPreference, ClientArrival, ServiceKey};
 pub use self::engine::{BatchSize, BuildError, Hop, LinkBatch, NativeEngine, Rendezvous};
 pub use self::event::{
     CircuitKey, CloseCause, Delivery, EngineEvent, LinkKey, StreamError, StreamKey,

@@ -126,6 +126,19 @@ pub(crate) const ANSWER_END_SECONDS: u64 = 5;
 /// After a pause of this length, the rest of an answer ranks as a new one.
 pub(crate) const ANSWER_PAUSE_MS: u64 = 200;
 
+/// An answer is *lasting* once its client has waited this long: longer than visitors wait for a
+/// page.
+pub(crate) const ANSWER_LASTING: Duration = Duration::from_secs(60);
+
+/// A circuit counts with at most one abandoned answer in this time, so a client that skips through
+/// a film is no crowd.
+pub(crate) const ABANDONED_AGAIN_AFTER: Duration = Duration::from_secs(60);
+
+/// An answer that is abandoned sooner than this after another adds only a fraction to the count of
+/// [`OVERLOAD_FROM`]. A crowd's clients keep leaving, while all circuits of a cancelled download
+/// leave at once.
+pub(crate) const ABANDONED_APART: Duration = Duration::from_millis(500);
+
 /// The counts of abandoned and of complete answers keep this part of their values each second.
 pub(crate) const ANSWERS_KEPT_EACH_SECOND: f64 = 0.9;
 
@@ -136,19 +149,22 @@ pub(crate) struct AbandonedThreshold {
     pub(crate) share: f64,
 }
 
-/// A link becomes *overloaded* when both values are reached. Equal shares are better as long as
+/// A service becomes *overloaded* when both values are reached. Equal shares are better as long as
 /// they lose only the largest answers: with sizes that have a heavy tail, up to about half of all.
 pub(crate) const OVERLOAD_FROM: AbandonedThreshold =
     AbandonedThreshold { count: 5.0, share: 2.0 / 3.0 };
 
-/// A link is no longer overloaded below either value.
+/// A service is no longer overloaded below either value.
 pub(crate) const OVERLOAD_ENDS_BELOW: AbandonedThreshold =
     AbandonedThreshold { count: 0.1, share: 0.1 };
 
-/// A link that is still full stays overloaded for this long after that. The order may be the only
-/// reason why few answers are abandoned, and each return to equal shares would then lose a wave of
-/// clients.
+/// On a link that is still full, a service stays overloaded for this long after that. The order may
+/// be the only reason why few answers are abandoned, and each return to equal shares would then
+/// lose a wave of clients. An overload from before an upgrade is remembered for as long.
 pub(crate) const OVERLOAD_HOLD_SECONDS: u64 = 300;
+
+/// A link forgets a service whose counts have faded below this, unless it is overloaded.
+pub(crate) const ANSWERS_FORGOTTEN_BELOW: f64 = 0.01;
 
 /// An overloaded link selects a circuit for this many cells: 4 MB. The circuit then waits again.
 /// Once it has sent as much in all while selected, neither its effort nor a new answer raises its
@@ -159,10 +175,10 @@ pub(crate) const SELECTED_CELLS_MAX: u32 = 8_000;
 pub(crate) const BUILD_CELLS: usize = 6;
 
 /// While an overloaded link is congested, builds get one in this many of the cells that are sent.
-pub(crate) const BUILDS_SHARE_DIVISOR: usize = 4;
+pub(crate) const BUILDS_SHARE_DIVISOR: u64 = 4;
 
-/// The most sent cells that are saved up for builds: enough for a burst of about 40 clients.
-pub(crate) const BUILD_ALLOWANCE_CELLS_MAX: usize = 1_000;
+/// The most sent cells that are saved up for a service's builds: enough for about 40 clients.
+pub(crate) const BUILD_ALLOWANCE_CELLS_MAX: u64 = 1_000;
 
 const _: () = assert!(2 * REVIEW_MS < CONGESTED_MS && CONGESTED_MS < 1000 * FULL_GAP.as_secs());
 const _: () = assert!(ANSWER_PAUSE_MS < 1000 * ANSWER_END_SECONDS);

@@ -260,6 +260,7 @@ fn build_offer(
         certificate: transcript.certificate.clone(),
         cells: transcript.cells.clone(),
         padding: terms.padding.clone().into_bytes(),
+        overloaded: record.pressure().export(clock::now()),
     })
 }
 
@@ -287,6 +288,7 @@ fn inherit(
     let stream = LinkStream::inherit(unix, offer.peer, offer.is_direct)?;
     let connection = LinkConnection::inherited(stream, tcp, &offer);
     let link = SharedLink::spawn(connection, lost);
+    link.pressure().inherit(&offer.overloaded, clock::now());
     *link.unverified_relay.lock() = Some(offer.relay);
     Ok(link)
 }

@@ -3,15 +3,17 @@
 //!
 //! ```text
 //!   stack: 2 | is_direct | is_guard | relay: 32 | age in ms: 8
-//!     | peer | certificate | cells | padding
+//!     | peer | certificate | cells | padding | overloaded services
 //! ```
 //!
-//! Sizes are in bytes, and each flag has one byte. The last four fields each have a four-byte
-//! length prefix. `peer` is written as text.
+//! Sizes are in bytes, and each flag has one byte. The last five fields each have a four-byte
+//! length prefix. `peer` is written as text. Version 0.5.0 ends its offer after `padding`, and
+//! ignores what follows.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use rustbalance_circuit::ServiceKey;
 use tor_bytes::Reader;
 
 use crate::first_hop::RelayIdentity;
@@ -36,6 +38,8 @@ pub(crate) struct OfferedLink {
     pub(crate) cells: Vec<u8>,
     /// The exporter's setting for padding.
     pub(crate) padding: Vec<u8>,
+    /// The services that are overloaded on the link.
+    pub(crate) overloaded: Vec<ServiceKey>,
 }
 
 impl OfferedLink {
@@ -45,7 +49,8 @@ impl OfferedLink {
         bytes.extend(self.relay);
         bytes.extend((self.age.as_millis() as u64).to_be_bytes());
         let peer = self.peer.to_string();
-        for field in [peer.as_bytes(), &self.certificate, &self.cells, &self.padding] {
+        let overloaded = Vec::from_iter(self.overloaded.iter().flat_map(|service| service.0));
+        for field in [peer.as_bytes(), &self.certificate, &self.cells, &self.padding, &overloaded] {
             bytes.extend((field.len() as u32).to_be_bytes());
             bytes.extend(field);
         }
@@ -64,6 +69,7 @@ impl OfferedLink {
             certificate: take_prefixed(&mut bytes)?.to_vec(),
             cells: take_prefixed(&mut bytes)?.to_vec(),
             padding: take_prefixed(&mut bytes)?.to_vec(),
+            overloaded: service_keys(take_prefixed(&mut bytes).unwrap_or_default()),
         })
     }
 }
@@ -72,4 +78,25 @@ impl OfferedLink {
 fn take_prefixed<'a>(bytes: &mut Reader<'a>) -> Option<&'a [u8]> {
     let length = bytes.take_u32().ok()?;
     bytes.take(length as usize).ok()
+}
+
+fn service_keys(bytes: &[u8]) -> Vec<ServiceKey> {
+    bytes.as_chunks().0.iter().copied().map(ServiceKey).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{OfferedLink, ServiceKey};
+
+    #[test]
+    fn an_offer_is_that_of_0_5_0_with_the_overloaded_services_behind_it() {
+        let fields = b"\0\0\0\x0b127.0.0.1:9\0\0\0\x01c\0\0\0\x01n\0\0\0\x07reduced";
+        let released = [&[0, 3, 0, 1][..], &[9; 32], &1000_u64.to_be_bytes(), fields].concat();
+        let mut offer = OfferedLink::decode(&released).expect("an upgrade from 0.5.0 works");
+        assert!(offer.padding == b"reduced" && offer.overloaded.is_empty());
+        offer.overloaded = ["shop", "blog"].map(ServiceKey::named).into();
+        assert!(offer.encode().starts_with(&released));
+        let decoded = OfferedLink::decode(&offer.encode()).expect("it is whole");
+        assert_eq!(decoded.overloaded, offer.overloaded);
+    }
 }

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use futures::FutureExt as _;
 use futures::future::join_all;
 use rustbalance_runtime as runtime;
+use rustbalance_tor::engine::ServiceKey;
 use rustbalance_tor::stack::CircuitPool;
 use rustbalance_types::role::Role;
 
@@ -57,6 +58,7 @@ impl InstanceTask {
         self.local.set_keeps_points(false);
         self.local.set_alive(true);
         let context = Arc::new(RendezvousContext {
+            service_key: ServiceKey::named(&self.service.settings.name),
             settings: self.service.settings.clone(),
             dispatcher: Arc::clone(&self.service.dispatcher),
             defence: Arc::clone(&self.service.defence),

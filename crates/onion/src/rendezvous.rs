@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 use rustbalance_runtime::{self as runtime, Mailbox};
 use rustbalance_tor::attempts::{BuildTimes, CircuitAttempts};
 use rustbalance_tor::circuits::CircuitError;
-use rustbalance_tor::engine::{ClientArrival, RefusalCounter};
+use rustbalance_tor::engine::{ClientArrival, RefusalCounter, ServiceKey};
 use rustbalance_tor::stack::CircuitPool;
 use rustbalance_tor::stack::native::pool_engine;
 use rustbalance_types::clock;
@@ -44,6 +44,8 @@ use crate::rendezvous_request::RendezvousRequest;
 /// The state that the rendezvous tasks of one instance share.
 pub(crate) struct RendezvousContext {
     pub(crate) settings: ServiceSettings,
+    /// Gives the service's clients their share of a congested link.
+    pub(crate) service_key: ServiceKey,
     pub(crate) dispatcher: Arc<Dispatcher>,
     pub(crate) defence: Arc<Defence>,
     /// The instance, with its queue of requests and its counters.
@@ -213,8 +215,10 @@ async fn connect(
     if clock::since(request.received) > Duration::from_millis(limits::RENDEZVOUS_WAIT_MS_MAX) {
         return Err(RendezvousError::TooLate);
     }
+    let service = context.service_key;
     // Proof of work already limits the rate of the clients that pay.
-    if request.effort == 0 && pool_engine(pool).is_some_and(|engine| !engine.admit_client()) {
+    if request.effort == 0 && pool_engine(pool).is_some_and(|engine| !engine.admit_client(service))
+    {
         return Err(RendezvousError::TurnedAway);
     }
     let netdir = pool.directory().netdir(Timeliness::Timely).map_err(setup_error)?;
@@ -234,7 +238,7 @@ async fn connect(
     };
     drop(netdir);
     let RendezvousRequest { client, congestion_control, cookie, effort, .. } = request;
-    let arrival = ClientArrival { at: arrived, effort };
+    let arrival = ClientArrival { service, at: arrived, effort };
     Ok(circuit.join_client(client, congestion_control, cookie, limit, arrival).await?)
 }
 

@@ -35,7 +35,7 @@ mod tunnel;
 pub use rustbalance_circuit::crypto::CipherBackend;
 pub use rustbalance_circuit::handshake::{EncryptedIntroduction, Introduced, IntroductionKeys};
 pub use rustbalance_circuit::{
-    CircuitPreference, ClientArrival, CloseCause, Delivery, StreamError,
+    CircuitPreference, ClientArrival, CloseCause, Delivery, ServiceKey, StreamError,
 };
 
 pub use self::circuit::{NativeCircuit, NativeStream, RefusalCounter};

@@ -1,8 +1,8 @@
-//! Twice as many visitors come as the service's uplink carries. `bench/run crowd` measures how many
-//! pages arrive; this test holds what the service does and says meanwhile.
+//! Visitors ask for more than the service's uplink carries. `bench/run crowd` measures how many
+//! pages arrive; these tests hold what the service does and says meanwhile.
 
 use std::io::{self, Read, Write};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use rustbalance_lab::client::{Stream, fresh_user};
 use rustbalance_lab::open_loop::PORT;
@@ -10,8 +10,10 @@ use rustbalance_lab::rough::{PATIENCE, RoughOptions};
 use rustbalance_lab::{Client, pattern, wait_until};
 use rustbalance_types::clock;
 use serde_json::Value;
+use support::arti_client::{ArtiClient, new_user};
 use support::rough::{RoughService, last_for};
 use support::service::Spec;
+use support::upgrading;
 
 const UPLINK_BYTES_PER_SECOND: u32 = 150_000;
 /// One visitor a second asks for this.
@@ -47,6 +49,22 @@ fn visit(client: &Client, onion: &str) -> bool {
     stream.and_then(|open| pattern::fetch(&mut LeavingStream(open, leaves_at), PAGE_BYTES)).is_ok()
 }
 
+/// Sends one visitor a second, and returns whether each got its page.
+fn send_crowd(site: &RoughService, visitors: usize) -> Vec<bool> {
+    std::thread::scope(|scope| {
+        let mut visits = Vec::new();
+        for client in site.clients.iter().cycle().take(visitors) {
+            last_for(1);
+            visits.push(scope.spawn(|| visit(client, &site.service.onion)));
+        }
+        visits.into_iter().map(|visit| visit.join().expect("no panic")).collect()
+    })
+}
+
+fn count_pages(served: &[bool]) -> usize {
+    served.iter().filter(|is_whole| **is_whole).count()
+}
+
 fn circuits_started(status: &Value) -> u64 {
     let cores = status["cores"].as_array().expect("the status lists cores");
     cores.iter().filter_map(|core| core["circuits_started_total"].as_u64()).sum()
@@ -59,23 +77,15 @@ fn a_full_service_finishes_pages_says_that_it_is_full_and_blames_no_relay() {
     let site = RoughService::start_with(options, Spec { service_lines, ..Spec::default() });
     site.machine.limit_uplink(UPLINK_BYTES_PER_SECOND);
     let before = site.service.status();
-    let onion = &site.service.onion;
     let (served, full) = std::thread::scope(|scope| {
-        let crowd = scope.spawn(|| {
-            let start = |client| {
-                last_for(1);
-                scope.spawn(move || visit(client, onion))
-            };
-            let visits = Vec::from_iter(site.clients.iter().cycle().take(VISITORS).map(start));
-            Vec::from_iter(visits.into_iter().map(|visit| visit.join().expect("no panic")))
-        });
+        let crowd = scope.spawn(|| send_crowd(&site, VISITORS));
         let is_full = || (site.service.status()["full_links"].as_u64() > Some(0)).then_some(());
         wait_until("a full link", 60, is_full).expect("the status says so");
         last_for(60);
         let full = site.service.status();
         (crowd.join().expect("no panic"), full)
     });
-    let pages = served[FIRST_COUNTED..].iter().filter(|is_whole| **is_whole).count();
+    let pages = count_pages(&served[FIRST_COUNTED..]);
     let built = circuits_started(&site.service.status()) - circuits_started(&before);
     println!("{pages} of {} pages; {built} circuits for {VISITORS}", VISITORS - FIRST_COUNTED);
     assert!(5 * pages >= VISITORS - FIRST_COUNTED, "{served:?}");
@@ -87,4 +97,60 @@ fn a_full_service_finishes_pages_says_that_it_is_full_and_blames_no_relay() {
     assert_eq!(site.links_held(), [1, 1, 0]);
     let has_room = || (site.service.status()["full_links"] == 0).then_some(());
     wait_until("links with room", 60, has_room).expect("the crowd has left");
+}
+
+/// The simulation holds the exact share. Here about 20 pages arrive in each span, and chance
+/// decides a few of them.
+#[test]
+fn an_upgrade_in_a_crowd_goes_on_finishing_pages() {
+    let site = RoughService::start();
+    site.machine.limit_uplink(UPLINK_BYTES_PER_SECOND);
+    let served = std::thread::scope(|scope| {
+        let crowd = scope.spawn(|| send_crowd(&site, 170));
+        last_for(100);
+        upgrading::replace(&site.machine.lab, &site.service).expect("the upgrade works");
+        crowd.join().expect("no panic")
+    });
+    let [before, after] = [50..100, 100..150].map(|span| count_pages(&served[span]));
+    println!("{before} of 50 pages before the upgrade, and {after} of 50 after it");
+    assert!(before >= 10 && 3 * after >= 2 * before, "{served:?}");
+}
+
+/// Forty downloads leave arti's circuit so little of the link that its queue lasts half a minute.
+#[test]
+fn an_arti_client_that_cancels_requests_keeps_its_circuit() {
+    const ENDLESS_BYTES: usize = 1 << 30;
+    // As a client that has learned its timeout on the public network.
+    const TIMEOUT: &str = "[arti.override_net_params]\ncbtdisabled = 1\ncbtinitialtimeout = 2500";
+    let site = RoughService::start();
+    let onion = &site.service.onion;
+    let machine = &site.clients_machine;
+    let arti = machine.within(|| Ok(ArtiClient::start_with(&machine.lab, TIMEOUT)));
+    let arti = arti.expect("the machine is there");
+    let user = new_user();
+    let [mut kept, cancelled @ ..] = [(); 4].map(|()| arti.stream(onion, user).expect("it opens"));
+    let downloads = std::thread::scope(|scope| {
+        let clients = site.clients.iter().cycle().take(40);
+        let opening =
+            clients.map(|client| scope.spawn(|| client.stream(onion, PORT, &fresh_user())));
+        let opened = Vec::from_iter(opening).into_iter().map(|one| one.join().expect("no panic"));
+        Vec::from_iter(opened.map(|stream| stream.expect("it opens")))
+    });
+    site.machine.limit_uplink(60_000);
+    let start = clock::now();
+    let after = |seconds| start + Duration::from_secs(seconds);
+    std::thread::scope(|scope| {
+        for stream in downloads {
+            let mut stream = LeavingStream(stream, after(70));
+            scope.spawn(move || pattern::fetch(&mut stream, ENDLESS_BYTES));
+        }
+        last_for(10);
+        for (mut stream, second) in cancelled.into_iter().zip([25, 32, 39]) {
+            stream.leaves_at = after(second);
+            scope.spawn(move || pattern::fetch(&mut stream, ENDLESS_BYTES));
+        }
+        kept.leaves_at = after(180);
+        pattern::fetch(&mut kept, PAGE_BYTES).expect("the other request is answered");
+    });
+    assert!(site.service.status()["answers_abandoned_total"].as_u64() > Some(0));
 }

@@ -6,7 +6,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use rustbalance_types::clock;
 
 use super::{Client, PADDED_CELL_DATA_BYTES, Slot};
-use crate::answer::ClientArrival;
+use crate::answer::{ClientArrival, ServiceKey};
 use crate::buffer::BufferMemory;
 use crate::cell::CELL_BYTES;
 use crate::congestion::CircuitWindow;
@@ -27,7 +27,8 @@ impl Sender {
     fn new(seed: u64) -> Sender {
         let hop = VirtualHop::new(CipherBackend::detect(), &[0; 128]);
         let window = CircuitWindow::new(&Parameters { fixed_window: WINDOW_CELLS, vegas: None });
-        let arrival = ClientArrival { at: clock::now(), effort: 0 };
+        let arrival =
+            ClientArrival { service: ServiceKey::named("site"), at: clock::now(), effort: 0 };
         let client = Client::new(1, hop, window, 9, arrival, arrival.at);
         Sender { client, memory: BufferMemory::default(), rng: StdRng::seed_from_u64(seed) }
     }

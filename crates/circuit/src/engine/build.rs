@@ -33,7 +33,7 @@ pub struct Rendezvous<'a> {
     pub parameters: Parameters,
     /// The most streams that the client may have open at once.
     pub streams_max: u32,
-    /// The time and the effort of the client's introduction.
+    /// The service, the time and the effort of the client's introduction.
     pub arrival: ClientArrival,
 }
 

@@ -1,99 +1,65 @@
 //! Decides which of a link's circuits with bulk cells gets the next turn.
 //!
-//! The circuits take turns, so each gets an equal share. But if far more is asked for than the link
-//! carries, equal shares finish no answer before its client leaves. An
-//! [overloaded](crate::pressure) link therefore divides its turns like this:
+//! On a link with room, the circuits take turns. On a [congested](crate::pressure) one, the
+//! services take turns, and each passes its turns to its own circuits. So a crowd at one service
+//! leaves the others their shares.
 //!
-//! | turns | go to |
-//! |---|---|
-//! | 5 of 8 | the *selected* large answers |
-//! | 2 of 8 | the selected small answers: those that are queued whole |
-//! | 1 of 8 | all that wait to be selected, one after another |
-//!
-//! Whenever no selected answer of a size can send, the waiting one with the highest
-//! [rank](AnswerRank) is selected. So just enough are selected to fill the link, whatever their
-//! round trips and windows are. A stall on their paths gets too many selected. So among those
-//! with the same verdict and effort, the one that has come furthest goes first, and some end in
-//! time. A turn that no circuit takes passes on.
+//! A service's circuits get equal shares too. But if far more is asked for than the link carries,
+//! equal shares finish no answer before its client leaves. An overloaded service therefore gives
+//! its turns to an [`AnswerOrder`]. Only the answers that were [lasting](AnswerRank::is_lasting)
+//! when the overload began keep their equal shares, so nobody stops a long download by feigning a
+//! crowd. Together they get at most half of the turns while the order has an answer to finish.
 
-use std::cmp::Reverse;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Instant;
 
-use super::client;
-use super::table::EngineTable;
-use crate::answer::{AnswerRank, AnswerSize, CircuitPreference};
+use super::answer_order::{AnswerOrder, BulkTurn};
+use super::table::{EngineTable, client};
+use crate::answer::{Answer, AnswerRank, CircuitPreference, ServiceKey};
 use crate::circuit::{Circuit, Client};
 use crate::event::CircuitKey;
-use crate::limits;
 
 /// The circuits of one link that have bulk cells. It may also list circuits that have closed.
 #[derive(Default)]
 pub(super) struct BulkQueue {
-    /// In round-robin order; empty while the link is overloaded.
+    /// In round-robin order; empty while there are `shares`.
     equal: VecDeque<CircuitKey>,
-    overloaded: Option<Box<OverloadOrder>>,
+    shares: Option<Box<ServiceShares>>,
 }
 
-/// The circuits to which a turn of an overloaded link goes.
-#[derive(Clone, Copy)]
-enum TurnClass {
-    Selected(AnswerSize),
-    Waiting(AnswerSize),
-}
-
-const LARGE: TurnClass = TurnClass::Selected(AnswerSize::Large);
-const SMALL: TurnClass = TurnClass::Selected(AnswerSize::Small);
-const WAITING_LARGE: TurnClass = TurnClass::Waiting(AnswerSize::Large);
-const WAITING_SMALL: TurnClass = TurnClass::Waiting(AnswerSize::Small);
-
-/// The cycle of turns.
-const TURNS: [[TurnClass; 8]; 2] = [
-    [LARGE, SMALL, LARGE, LARGE, SMALL, LARGE, LARGE, WAITING_LARGE],
-    [LARGE, SMALL, LARGE, LARGE, SMALL, LARGE, LARGE, WAITING_SMALL],
-];
-/// The classes to which a turn passes on.
-const HEIRS: [TurnClass; 4] = [LARGE, SMALL, WAITING_LARGE, WAITING_SMALL];
-
+/// The circuits of a congested link, by service.
 #[derive(Default)]
-struct OverloadOrder {
-    /// By [`AnswerSize`].
-    queues: [AnswerQueue; 2],
-    /// The index of the next turn in [`TURNS`].
-    turn: usize,
+struct ServiceShares {
+    queues: BTreeMap<ServiceKey, ServiceQueue>,
+    /// The services that may have circuits, in round-robin order.
+    turns: VecDeque<ServiceKey>,
+    /// The number of circuits in all `queues`.
+    len: usize,
+    /// The number of the batch that is being filled.
+    batch: u64,
 }
 
-/// Orders the selected answers, by its fields in turn. The lowest goes first.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct SelectedPlace {
-    preference: Reverse<CircuitPreference>,
-    effort: Reverse<u32>,
-    /// The cells for which the answer is still selected.
-    cells_left: u32,
-}
-
-/// The answers of one size.
+/// The circuits of one service.
 #[derive(Default)]
-struct AnswerQueue {
-    selected: BTreeSet<(SelectedPlace, CircuitKey)>,
-    /// Whether a selected circuit is in the batch that is being filled. It is not in `selected`
-    /// then, but may have more to send.
-    has_selected_in_batch: bool,
-    waiting: BTreeSet<(AnswerRank, CircuitKey)>,
-    /// The waiting answer that had the last turn.
-    last_served: Option<(AnswerRank, CircuitKey)>,
+struct ServiceQueue {
+    /// The circuits with equal shares, in round-robin order.
+    equal: VecDeque<CircuitKey>,
+    overload: Option<Box<ServiceOverload>>,
+    is_in_turns: bool,
+    /// The last batch in which the service had a turn.
+    last_batch: Option<u64>,
 }
 
-impl AnswerSize {
-    fn of(client: &Client) -> AnswerSize {
-        if client.has_blocked_writer() { AnswerSize::Large } else { AnswerSize::Small }
-    }
+struct ServiceOverload {
+    began_at: Instant,
+    order: AnswerOrder,
+    /// The fraction of a turn that is owed to the circuits with equal shares.
+    equal_credit: f64,
 }
 
 impl BulkQueue {
     pub(super) fn len(&self) -> usize {
-        let of_size = |queue: &AnswerQueue| queue.selected.len() + queue.waiting.len();
-        self.equal.len() + self.answer_queues().iter().map(of_size).sum::<usize>()
+        self.equal.len() + self.shares.as_ref().map_or(0, |shares| shares.len)
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -102,150 +68,165 @@ impl BulkQueue {
 
     /// Iterates over the circuits, in no particular order.
     pub(super) fn iter(&self) -> impl Iterator<Item = &CircuitKey> {
-        let ordered = self.answer_queues().iter().flat_map(|queue| {
-            let selected = queue.selected.iter().map(|(_, key)| key);
-            selected.chain(queue.waiting.iter().map(|(_, key)| key))
-        });
-        self.equal.iter().chain(ordered)
+        let queues = self.shares.iter().flat_map(|shares| shares.queues.values());
+        self.equal.iter().chain(queues.flat_map(ServiceQueue::iter))
     }
 
-    pub(super) fn is_overloaded(&self) -> bool {
-        self.overloaded.is_some()
+    /// Lets the circuits take turns, whatever their services.
+    pub(super) fn share_by_circuit(&mut self) {
+        if let Some(shares) = self.shares.take() {
+            self.equal.extend(shares.queues.values().flat_map(ServiceQueue::iter));
+        }
     }
 
-    /// Changes between equal shares and the order of an overloaded link.
-    pub(super) fn set_overloaded(
+    /// Lets the services take turns, and orders the answers of those that are `overloaded`.
+    pub(super) fn share_by_service(
         &mut self,
-        is_overloaded: bool,
+        overloaded: &[ServiceKey],
         circuits: &mut EngineTable<Circuit>,
         now: Instant,
     ) {
-        if is_overloaded == self.is_overloaded() {
-            return;
+        let shares = self.shares.get_or_insert_default();
+        let mut moved = std::mem::take(&mut self.equal);
+        for service in overloaded {
+            shares.queues.entry(*service).or_default();
         }
-        let new =
-            BulkQueue { equal: VecDeque::new(), overloaded: is_overloaded.then(Box::default) };
-        for key in std::mem::replace(self, new).iter() {
-            if let Some(client) = client(circuits, *key) {
-                self.push(*key, client, now);
+        for (service, queue) in &mut shares.queues {
+            let is_overloaded = overloaded.contains(service);
+            if is_overloaded != queue.overload.is_some() {
+                shares.len -= queue.len();
+                moved.extend(queue.iter());
+                queue.equal.clear();
+                queue.overload = is_overloaded.then(|| ServiceOverload::new(now));
+            }
+        }
+        shares.queues.retain(|_, queue| queue.is_in_turns || queue.overload.is_some());
+        for key in moved {
+            if let Some(client) = client(circuits, key) {
+                self.push(key, client, now);
             }
         }
     }
 
     /// Queues a circuit for a turn.
     pub(super) fn push(&mut self, key: CircuitKey, client: &mut Client, now: Instant) {
-        let Some(order) = &mut self.overloaded else { return self.equal.push_back(key) };
+        let Some(shares) = &mut self.shares else { return self.equal.push_back(key) };
+        let queue = shares.queues.entry(client.answer.service).or_default();
+        if !std::mem::replace(&mut queue.is_in_turns, true) {
+            shares.turns.push_back(client.answer.service);
+        }
+        shares.len += 1;
         client.answer.expire_preference(now);
-        if let Some((size, cells_left)) = client.answer.selection {
-            let AnswerRank { preference, effort, .. } = client.answer.rank;
-            let place = SelectedPlace {
-                preference: Reverse(preference),
-                effort: Reverse(effort),
-                cells_left,
-            };
-            order.queue(size).selected.insert((place, key));
-        } else {
-            order.queue(AnswerSize::of(client)).waiting.insert((client.answer.rank, key));
+        match &mut queue.overload {
+            Some(overload) if !overload.spares(client.answer.rank) => {
+                overload.order.push(key, client);
+            }
+            _ => queue.equal.push_back(key),
         }
     }
 
     /// Removes a circuit that waits to be selected; returns whether it did.
-    pub(super) fn remove_waiting(&mut self, key: CircuitKey, rank: AnswerRank) -> bool {
-        let queues = self.overloaded.iter_mut().flat_map(|order| &mut order.queues);
-        queues.into_iter().any(|queue| queue.waiting.remove(&(rank, key)))
+    pub(super) fn remove_waiting(&mut self, key: CircuitKey, answer: &Answer) -> bool {
+        let Some(shares) = &mut self.shares else { return false };
+        let queue = shares.queues.get_mut(&answer.service);
+        let overload = queue.and_then(|queue| queue.overload.as_mut());
+        let was_waiting =
+            overload.is_some_and(|overload| overload.order.remove_waiting(key, answer.rank));
+        shares.len -= usize::from(was_waiting);
+        was_waiting
     }
 
     /// Call before a batch is filled.
     pub(super) fn begin_batch(&mut self) {
-        for queue in self.overloaded.iter_mut().flat_map(|order| &mut order.queues) {
-            queue.has_selected_in_batch = false;
+        if let Some(shares) = &mut self.shares {
+            shares.batch += 1;
         }
     }
 
     /// Takes the circuit whose turn it is. Returns `None` if there is no circuit, or if the turn
     /// belongs to one that is in the batch already.
-    pub(super) fn pop(&mut self, circuits: &mut EngineTable<Circuit>) -> Option<CircuitKey> {
-        let Some(order) = &mut self.overloaded else { return self.equal.pop_front() };
-        let turns = TURNS.as_flattened();
-        for class in std::iter::once(turns[order.turn]).chain(HEIRS) {
-            let key = match class {
-                TurnClass::Waiting(size) => order.queue(size).next_waiting(),
-                TurnClass::Selected(size) => {
-                    let queue = order.queue(size);
-                    if queue.selected.is_empty() && queue.has_selected_in_batch {
-                        return None;
-                    }
-                    order.next_selected(size, circuits)
-                }
-            };
-            if key.is_some() {
-                order.turn = (order.turn + 1) % turns.len();
-                return key;
-            }
+    pub(super) fn pop(
+        &mut self,
+        circuits: &mut EngineTable<Circuit>,
+        now: Instant,
+    ) -> Option<BulkTurn> {
+        match &mut self.shares {
+            Some(shares) => shares.pop(circuits, now),
+            None => self.equal.pop_front().map(BulkTurn::Whole),
         }
-        None
     }
 
     /// Frees unused capacity.
     pub(super) fn trim(&mut self) {
         self.equal.shrink_to_fit();
     }
-
-    fn answer_queues(&self) -> &[AnswerQueue] {
-        self.overloaded.as_ref().map_or(&[], |order| &order.queues)
-    }
 }
 
-impl OverloadOrder {
-    fn queue(&mut self, size: AnswerSize) -> &mut AnswerQueue {
-        &mut self.queues[size as usize]
-    }
-
-    /// Takes the next selected answer of a size, and selects another if there is none.
-    fn next_selected(
-        &mut self,
-        size: AnswerSize,
-        circuits: &mut EngineTable<Circuit>,
-    ) -> Option<CircuitKey> {
+impl ServiceShares {
+    fn pop(&mut self, circuits: &mut EngineTable<Circuit>, now: Instant) -> Option<BulkTurn> {
         loop {
-            let queue = self.queue(size);
-            let selected = queue.selected.pop_first().map(|(_, key)| key);
-            let key = selected.or_else(|| queue.take_highest())?;
-            let Some(client) = client(circuits, key) else { continue };
-            // An answer looks small until its backend has written more than the queue holds.
-            if size == AnswerSize::Small && AnswerSize::of(client) == AnswerSize::Large {
-                client.answer.selection = None;
-                self.queue(AnswerSize::Large).waiting.insert((client.answer.rank, key));
-                continue;
+            let queue = self.queues.get_mut(self.turns.front()?)?;
+            let is_in_batch = queue.last_batch == Some(self.batch);
+            if !is_in_batch && let Some(overload) = &mut queue.overload {
+                overload.order.begin_batch();
             }
-            if selected.is_none() {
-                let cells = match size {
-                    AnswerSize::Large => limits::SELECTED_CELLS_MAX,
-                    AnswerSize::Small => {
-                        client.queued_cells().min(limits::QUEUED_DATA_CELLS_MAX) as u32
-                    }
-                };
-                client.answer.selection = Some((size, cells));
+            self.len -= queue.len();
+            let turn = queue.pop(circuits, now);
+            self.len += queue.len();
+            if turn.is_some() {
+                queue.last_batch = Some(self.batch);
+                self.turns.rotate_left(1);
+                return turn;
             }
-            self.queue(size).has_selected_in_batch = true;
-            return Some(key);
+            if is_in_batch {
+                return None;
+            }
+            queue.is_in_turns = false;
+            self.turns.pop_front();
         }
     }
 }
 
-impl AnswerQueue {
-    /// Takes the waiting answer with the highest rank, unless that one is banned.
-    fn take_highest(&mut self) -> Option<CircuitKey> {
-        self.waiting.last().filter(|(rank, _)| rank.preference != CircuitPreference::Banned)?;
-        self.waiting.pop_last().map(|(_, key)| key)
+impl ServiceQueue {
+    fn len(&self) -> usize {
+        self.equal.len() + self.overload.as_ref().map_or(0, |overload| overload.order.len())
     }
 
-    /// Takes the waiting answers one after another, from the highest rank to the lowest.
-    fn next_waiting(&mut self) -> Option<CircuitKey> {
-        let below = self.last_served.and_then(|last| self.waiting.range(..last).next_back());
-        let next = *below.or_else(|| self.waiting.last())?;
-        self.waiting.remove(&next);
-        self.last_served = Some(next);
-        Some(next.1)
+    fn iter(&self) -> impl Iterator<Item = &CircuitKey> {
+        self.equal.iter().chain(self.overload.iter().flat_map(|overload| overload.order.iter()))
+    }
+
+    fn pop(&mut self, circuits: &mut EngineTable<Circuit>, now: Instant) -> Option<BulkTurn> {
+        if let Some(overload) = &mut self.overload {
+            if overload.equal_credit < 1.0 || self.equal.is_empty() {
+                let share = overload.equal_share(self.equal.len(), now);
+                if let Some(turn) = overload.order.pop(circuits, now) {
+                    overload.equal_credit += share / (1.0 - share);
+                    return Some(turn);
+                }
+                if overload.order.has_selected_in_batch() {
+                    return None;
+                }
+            }
+            overload.equal_credit = (overload.equal_credit - 1.0).max(0.0);
+        }
+        self.equal.pop_front().map(BulkTurn::Whole)
+    }
+}
+
+impl ServiceOverload {
+    fn new(began_at: Instant) -> Box<ServiceOverload> {
+        Box::new(ServiceOverload { began_at, order: AnswerOrder::default(), equal_credit: 0.0 })
+    }
+
+    /// Whether an answer keeps its equal share.
+    fn spares(&self, rank: AnswerRank) -> bool {
+        rank.preference == CircuitPreference::Normal && rank.is_lasting(self.began_at)
+    }
+
+    /// Returns the part of the service's turns that goes to `spared` circuits; less than 1.
+    fn equal_share(&self, spared: usize, now: Instant) -> f64 {
+        let share = spared as f64 / (spared + self.order.len().max(1)) as f64;
+        if self.order.has_answer_to_finish(now) { share.min(0.5) } else { share }
     }
 }

@@ -11,6 +11,7 @@
 
 use std::time::{Duration, Instant};
 
+use super::answer_order::BulkTurn;
 use super::{Batch, NativeEngine, TimerTarget, client, wake_writer};
 use crate::answer::Answer;
 use crate::cell::{BODY_AT, CELL_BYTES, Cell};
@@ -143,7 +144,7 @@ impl NativeEngine {
                 batch.is_data.clear();
                 for (output, part) in outputs.iter_mut().zip(&mut parts) {
                     let start = output.wire.len();
-                    self.dequeue_turns(output, &mut batch);
+                    self.dequeue_turns(output, &mut batch, now);
                     *part = output.wire[start..].as_chunks_mut().0;
                 }
                 self.encrypt(&mut parts, &mut batch, now);
@@ -201,7 +202,7 @@ impl NativeEngine {
     /// Move cells from the circuits' queues to `output`, giving each circuit at most one turn. The
     /// circuits in `sparse` go first, until half of the room is used; the remaining circuits get
     /// turns of equal size.
-    fn dequeue_turns(&mut self, output: &mut LinkBatch, batch: &mut Batch) {
+    fn dequeue_turns(&mut self, output: &mut LinkBatch, batch: &mut Batch, now: Instant) {
         let mut room = output.room();
         let LinkBatch { link, wire, takes_bulk, .. } = output;
         let Some(link) = self.links.get_mut(link.0) else { return };
@@ -213,11 +214,15 @@ impl NativeEngine {
             let has_bulk = *takes_bulk && !link.bulk.is_empty();
             let serves_bulk = has_bulk && (room <= half || link.sparse.is_empty());
             let next = if serves_bulk {
-                link.bulk.pop(&mut self.circuits)
+                link.bulk.pop(&mut self.circuits, now)
             } else {
-                link.sparse.pop_front()
+                link.sparse.pop_front().map(BulkTurn::Whole)
             };
-            let Some(key) = next else { return };
+            let (key, cells_max) = match next {
+                Some(BulkTurn::Whole(key)) => (key, quantum.min(room)),
+                Some(BulkTurn::OneCell(key)) => (key, 1),
+                None => return,
+            };
             let Some(client) = client(&mut self.circuits, key) else { continue };
             // The client may have ended the streams whose cells were queued.
             client.is_scheduled = client.queued_cells() > 0;
@@ -226,7 +231,7 @@ impl NativeEngine {
             }
             let Some(hop) = client.hop.take() else { continue };
             let start = wire.len();
-            client.dequeue(quantum.min(room), wire, &mut self.memory, &mut self.rng);
+            client.dequeue(cells_max, wire, &mut self.memory, &mut self.rng);
             let (cells, _) = wire[start..].as_chunks::<CELL_BYTES>();
             room -= cells.len();
             let first = batch.is_data.len();

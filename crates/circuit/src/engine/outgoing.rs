@@ -10,7 +10,7 @@ use std::time::Instant;
 use rand::RngExt as _;
 
 use super::{BuildError, NativeEngine, client, mark_ended, wake_writer};
-use crate::answer::ClientArrival;
+use crate::answer::{ClientArrival, ServiceKey};
 use crate::circuit::{Client, PointState, Slot};
 use crate::congestion::CircuitWindow;
 use crate::crypto::VirtualHop;
@@ -61,7 +61,7 @@ impl NativeEngine {
         let hop = VirtualHop::of_client(self.backend, keys);
         let id_offset = self.rng.random_range(0..u16::MAX);
         let circuit = self.unused_circuit(key)?;
-        let arrival = ClientArrival { at: now, effort: 0 };
+        let arrival = ClientArrival { service: ServiceKey::OUTGOING, at: now, effort: 0 };
         let mut service =
             Client::new(circuit.id, hop, CircuitWindow::new(parameters), 0, arrival, now);
         service.outgoing = Some(Box::new(Outgoing::new(id_offset)));

@@ -5,10 +5,11 @@
 //! A link is reviewed before a batch, at most once a second, so it needs no timer. On a link with
 //! room, a review counts the waiting cells and takes one lock.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use super::{EngineLink, NativeEngine, client};
-use crate::answer::{AnswerStage, CircuitPreference};
+use crate::answer::{AnswerStage, CircuitPreference, ServiceKey};
 use crate::circuit::Client;
 use crate::event::{CircuitKey, EngineEvent, LinkKey};
 use crate::limits;
@@ -22,47 +23,47 @@ pub(super) struct LinkReview {
     waiting_cells: usize,
     sent_cells: usize,
     /// Answers that were complete when their circuits closed.
-    complete: u32,
+    complete: BTreeMap<ServiceKey, u32>,
     /// Whether the last review found that this engine's cells wait for over a second.
     is_congested: bool,
     /// Whether the link was congested or overloaded at the last review. Only then do answers count.
     pub(super) counts_answers: bool,
 }
 
-/// The cells that an engine may spend on building circuits for new clients, while a link is
-/// overloaded.
+/// The cells that an engine may spend on building circuits for the new clients of a link's
+/// overloaded services. These services have equal parts.
 #[derive(Default)]
 pub(super) struct BuildAllowance {
-    /// The cells that were sent on congested links, less those that builds have claimed.
-    sent_cells: usize,
-    /// The links that were overloaded at their last review.
-    overloaded_links: Vec<LinkKey>,
+    /// All cells that the engine has sent on the link.
+    sent_cells: u64,
+    /// For each overloaded service: how far its builds have used up `sent_cells`.
+    claimed_cells: BTreeMap<ServiceKey, u64>,
 }
 
 impl NativeEngine {
-    /// Whether to build a circuit for a new client. While an overloaded link is congested, builds
-    /// get only a part of what is sent. A refusal counts as an abandoned answer. The caller should
-    /// ask only if none of its guards has room.
-    pub fn admit_client(&mut self, now: Instant) -> bool {
-        let BuildAllowance { sent_cells, overloaded_links } = &self.build_allowance;
+    /// Whether to build a circuit for a new client of `service`. While that service is overloaded
+    /// on a congested link, its builds get only a part of what is sent. A refusal counts as an
+    /// abandoned answer. The caller should ask only if none of its guards has room.
+    pub fn admit_client(&mut self, service: ServiceKey, now: Instant) -> bool {
         // A link that has sent nothing since has had no further review.
         let is_recent = |due_at| now < due_at + Duration::from_millis(limits::REVIEW_MS);
-        let is_congested = |key: &&LinkKey| {
-            let review = self.links.get(key.0).map(|link| &link.review);
-            review.is_some_and(|review| review.is_congested && review.due_at.is_some_and(is_recent))
-                && self.has_cells(**key)
-        };
-        let Some(link) = overloaded_links.iter().find(is_congested).copied() else { return true };
-        match sent_cells.checked_sub(limits::BUILD_CELLS * limits::BUILDS_SHARE_DIVISOR) {
-            Some(rest) => {
-                self.build_allowance.sent_cells = rest;
-                true
-            }
-            None => {
-                self.count_abandoned(link, now);
-                false
+        let mut refusing_link = None;
+        for key in &self.overloaded_links {
+            let has_cells = self.has_cells(*key);
+            let Some(EngineLink { review, build_allowance, .. }) = self.links.get_mut(key.0) else {
+                continue;
+            };
+            if has_cells && review.is_congested && review.due_at.is_some_and(is_recent) {
+                match build_allowance.claim(service) {
+                    Some(true) => return true,
+                    Some(false) => refusing_link = Some(*key),
+                    None => {}
+                }
             }
         }
+        let Some(link) = refusing_link else { return true };
+        self.count_abandoned(link, service, now);
+        false
     }
 
     /// Sets the operator's verdict on a circuit, until the time `until`.
@@ -92,7 +93,7 @@ impl NativeEngine {
         let Some(circuit) = self.circuits.get_mut(key.0) else { return };
         let Some(client) = &mut circuit.client else { return };
         let link = self.links.get_mut(circuit.link.0);
-        if link.is_some_and(|link| link.bulk.remove_waiting(key, client.answer.rank)) {
+        if link.is_some_and(|link| link.bulk.remove_waiting(key, &client.answer)) {
             client.is_scheduled = false;
             client.served_at = now;
         }
@@ -104,11 +105,13 @@ impl NativeEngine {
     pub(super) fn abandon_answer(&mut self, key: CircuitKey, now: Instant) {
         let Some(circuit) = self.circuits.get(key.0) else { return };
         let link = circuit.link;
-        if self.links.get(link.0).is_some_and(|link| link.review.counts_answers)
-            && circuit.client.as_ref().is_some_and(|client| client.answer.is_open())
+        let Some(answer) = circuit.client.as_ref().map(|client| &client.answer) else { return };
+        if self.links.get(link.0).is_some_and(|link| link.review.counts_answers) && answer.is_open()
         {
-            self.count_abandoned(link, now);
-            self.change_answer(key, now, |client| client.answer.stage = AnswerStage::Abandoned);
+            if answer.may_count_as_abandoned(now) {
+                self.count_abandoned(link, answer.service, now);
+            }
+            self.change_answer(key, now, |client| client.answer.abandon(now));
         }
     }
 
@@ -122,23 +125,22 @@ impl NativeEngine {
         left_at: Option<Instant>,
     ) {
         let Some(link) = self.links.get_mut(link_key.0) else { return };
-        link.bulk.remove_waiting(key, client.answer.rank);
+        link.bulk.remove_waiting(key, &client.answer);
         let Some(now) = left_at.filter(|_| link.review.counts_answers) else { return };
         if client.queued_cells() > 0 && client.answer.is_open() {
-            self.count_abandoned(link_key, now);
+            if client.answer.may_count_as_abandoned(now) {
+                self.count_abandoned(link_key, client.answer.service, now);
+            }
         } else if pause_after_data(client, now).is_some_and(is_recent_end) {
-            link.review.complete += 1;
+            *link.review.complete.entry(client.answer.service).or_default() += 1;
         }
     }
 
     /// Records the cells of a link's batch.
     pub(super) fn note_batch(&mut self, key: LinkKey, cells: usize) {
-        let Some(EngineLink { review, .. }) = self.links.get_mut(key.0) else { return };
-        review.sent_cells += cells;
-        if review.counts_answers {
-            let sent_cells = &mut self.build_allowance.sent_cells;
-            *sent_cells = (*sent_cells + cells).min(limits::BUILD_ALLOWANCE_CELLS_MAX);
-        }
+        let Some(link) = self.links.get_mut(key.0) else { return };
+        link.review.sent_cells += cells;
+        link.build_allowance.sent_cells += cells as u64;
     }
 
     /// Reports on a link if that is due, and changes its order if the link's state has changed.
@@ -160,9 +162,11 @@ impl NativeEngine {
             let mut complete = last.complete;
             for key in link.circuits.values() {
                 let Some(client) = client(&mut self.circuits, *key) else { continue };
-                complete += u32::from(end_idle_answer(client, now));
+                if end_idle_answer(client, now) {
+                    *complete.entry(client.answer.service).or_default() += 1;
+                }
             }
-            link.pressure.note_answers(0, complete, now);
+            link.pressure.note_complete(&complete, now);
         }
         let condition = link.pressure.condition(now);
         link.review.counts_answers = condition.is_congested || condition.is_overloaded;
@@ -170,22 +174,48 @@ impl NativeEngine {
         if self.keeps_equal_shares {
             return;
         }
-        if condition.is_overloaded != link.bulk.is_overloaded() {
-            link.bulk.set_overloaded(condition.is_overloaded, &mut self.circuits, now);
-            self.build_allowance.set_overloaded(key, condition.is_overloaded);
+        let mut overloaded = Vec::new();
+        if link.review.counts_answers {
+            overloaded = link.pressure.overloaded_services(now);
+            link.bulk.share_by_service(&overloaded, &mut self.circuits, now);
+        } else {
+            link.bulk.share_by_circuit();
+        }
+        if link.build_allowance.claimed_cells.keys().ne(&overloaded) {
+            link.build_allowance.set_services(&overloaded);
+            self.overloaded_links.retain(|listed| *listed != key);
+            self.overloaded_links.extend((!overloaded.is_empty()).then_some(key));
         }
     }
 
-    fn count_abandoned(&mut self, link: LinkKey, now: Instant) {
-        self.links.get(link.0).inspect(|link| link.pressure.note_answers(1, 0, now));
+    fn count_abandoned(&mut self, link: LinkKey, service: ServiceKey, now: Instant) {
+        self.links.get(link.0).inspect(|link| link.pressure.note_abandoned(service, now));
         self.events.push_back(EngineEvent::Abandoned);
     }
 }
 
 impl BuildAllowance {
-    pub(super) fn set_overloaded(&mut self, link: LinkKey, is_overloaded: bool) {
-        self.overloaded_links.retain(|listed| *listed != link);
-        self.overloaded_links.extend(is_overloaded.then_some(link));
+    fn set_services(&mut self, overloaded: &[ServiceKey]) {
+        self.claimed_cells.retain(|service, _| overloaded.contains(service));
+        for service in overloaded {
+            self.claimed_cells.entry(*service).or_default();
+        }
+    }
+
+    /// Claims the cells of one build. Returns whether the service had them left, or `None` if its
+    /// builds have no limit.
+    fn claim(&mut self, service: ServiceKey) -> Option<bool> {
+        let services = self.claimed_cells.len() as u64;
+        let claimed_cells = self.claimed_cells.get_mut(&service)?;
+        let saved_from =
+            self.sent_cells.saturating_sub(services * limits::BUILD_ALLOWANCE_CELLS_MAX);
+        let cost = services * limits::BUILD_CELLS as u64 * limits::BUILDS_SHARE_DIVISOR;
+        let claimed = saved_from.max(*claimed_cells) + cost;
+        let is_left = claimed <= self.sent_cells;
+        if is_left {
+            *claimed_cells = claimed;
+        }
+        Some(is_left)
     }
 }
 

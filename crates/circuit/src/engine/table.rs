@@ -5,7 +5,8 @@
 
 use slab::Slab;
 
-use crate::event::TableKey;
+use crate::circuit::{Circuit, Client};
+use crate::event::{CircuitKey, TableKey};
 
 /// The links, circuits or streams of an engine.
 pub(super) struct EngineTable<T> {
@@ -60,4 +61,9 @@ impl<T> EngineTable<T> {
         let key_of = |index: usize, serial| TableKey { index: index as u32, serial };
         self.values.iter().map(move |(index, (serial, value))| (key_of(index, *serial), value))
     }
+}
+
+/// Returns a circuit's client; `None` if the circuit has closed or has no client.
+pub(super) fn client(circuits: &mut EngineTable<Circuit>, key: CircuitKey) -> Option<&mut Client> {
+    circuits.get_mut(key.0)?.client.as_deref_mut()
 }

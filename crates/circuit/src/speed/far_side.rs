@@ -16,8 +16,8 @@ use crate::crypto::{self, CipherBackend, RelayLayer, Run, Tag, VirtualHop};
 use crate::handshake::{self, HandshakeKind, RelayKeys};
 use crate::message::{Message, command};
 use crate::{
-    ClientArrival, EngineEvent, Hop, LinkKey, NativeEngine, Parameters, Rendezvous, StreamKey,
-    VegasParameters,
+    ClientArrival, EngineEvent, Hop, LinkKey, NativeEngine, Parameters, Rendezvous, ServiceKey,
+    StreamKey, VegasParameters,
 };
 
 /// The congestion control parameters of every simulated circuit.
@@ -85,7 +85,7 @@ impl FarCircuit {
         let parameters = Parameters { fixed_window: 1000, vegas: Some(VEGAS) };
         let cookie = &[0; 20];
         let answer = &[0; 64];
-        let arrival = ClientArrival { at: now, effort: 0 };
+        let arrival = ClientArrival { service: ServiceKey::named("site"), at: now, effort: 0 };
         let rendezvous =
             Rendezvous { cookie, answer, keys: &keys, parameters, streams_max: 1, arrival };
         engine.join_client(circuit, &rendezvous, now).ok()?;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures::channel::oneshot;
 use futures::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use rustbalance_circuit::ServiceKey;
 use rustbalance_circuit::cell::{self, CELL_BYTES, command};
 use rustbalance_runtime::testing::on_ring;
 use rustbalance_runtime::{CoreId, sleep, timeout};
@@ -151,6 +152,17 @@ fn a_link_passes_from_process_to_process_under_load_and_no_cell_is_lost() {
         let mut destroyed = destroyed.await.expect("the relay has not panicked");
         destroyed.sort_unstable();
         assert_eq!(destroyed, Vec::from_iter((1..=20).chain(100..110)));
+    });
+}
+
+#[test]
+fn a_link_passes_with_its_overloaded_services() {
+    on_ring(|| async {
+        let (old, _old_pipe, _relay) = first_process(SUITES[0]).await;
+        let overloaded = [ServiceKey::named("site")];
+        old.pressure().inherit(&overloaded, clock::now());
+        let (inherited, _pipe) = next_process(101).await;
+        assert_eq!(inherited.links[0].pressure().export(clock::now()), overloaded);
     });
 }
 

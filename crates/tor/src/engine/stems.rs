@@ -34,6 +34,7 @@ use std::time::{Duration, Instant};
 
 use futures::channel::oneshot;
 use rand::RngExt as _;
+use rustbalance_circuit::ServiceKey;
 use rustbalance_link::group::stack_count;
 use rustbalance_link::guard_homes::guard_homes;
 use rustbalance_runtime::core::{is_busy, is_serving};
@@ -145,13 +146,13 @@ impl CoreEngine {
         state.report_ready_count();
     }
 
-    /// Whether to serve a new client. While no guard has room and a link is overloaded, the
-    /// handshakes of new circuits get only a part of that link.
-    pub fn admit_client(&self) -> bool {
+    /// Whether to serve a new client. While no guard has room and `service` is overloaded on a
+    /// link, the handshakes of its new circuits get only a part of that link.
+    pub fn admit_client(&self, service: ServiceKey) -> bool {
         let StemBuilder { planner, driver, .. } = &*self.0.builder;
         planner.paths.direct.is_some()
             || !planner.paths.guards.health.passed_over().is_empty()
-            || driver.with(|state| state.engine.admit_client(time::cached_now()))
+            || driver.with(|state| state.engine.admit_client(service, time::cached_now()))
     }
 
     /// Build a circuit to a rendezvous point, in one attempt. The caller must first wait until the

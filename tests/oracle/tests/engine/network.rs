@@ -17,7 +17,7 @@ use rustbalance_circuit::handshake::HandshakeKind;
 use rustbalance_circuit::message::command::{ESTABLISH_INTRO, EXTEND2, EXTENDED2, RENDEZVOUS1};
 use rustbalance_circuit::{
     CircuitKey, ClientArrival, EngineEvent, LinkBatch, LinkKey, NativeEngine, Parameters,
-    Rendezvous, StreamError, StreamKey, VegasParameters,
+    Rendezvous, ServiceKey, StreamError, StreamKey, VegasParameters,
 };
 
 use crate::allocator::counted;
@@ -162,7 +162,7 @@ impl Network {
             keys,
             parameters,
             streams_max: self.streams_max,
-            arrival: ClientArrival { at: self.now, effort: 0 },
+            arrival: ClientArrival { service: ServiceKey::named("site"), at: self.now, effort: 0 },
         };
         counted(|| self.engine.join_client(self.paths[path].key, &client, self.now))
             .expect("a stem");

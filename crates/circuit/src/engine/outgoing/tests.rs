@@ -12,7 +12,7 @@ use crate::message::{Message, command, reason};
 use crate::stream::Signal;
 use crate::{
     CircuitKey, ClientArrival, CloseCause, EngineEvent, LinkBatch, LinkKey, NativeEngine,
-    Parameters, Rendezvous, StreamError, StreamKey, VegasParameters, limits,
+    Parameters, Rendezvous, ServiceKey, StreamError, StreamKey, VegasParameters, limits,
 };
 
 const VEGAS: Parameters =
@@ -69,7 +69,7 @@ impl JoinedEngines {
     fn new(parameters: Parameters) -> JoinedEngines {
         let (mut client, mut service, now) = (CircuitEnd::new(1), CircuitEnd::new(2), clock::now());
         let keys = &std::array::from_fn(|index| index as u8);
-        let arrival = ClientArrival { at: now, effort: 0 };
+        let arrival = ClientArrival { service: ServiceKey::named("site"), at: now, effort: 0 };
         let (cookie, answer) = (&[0; 20], &[0; 64]);
         let rendezvous = Rendezvous { cookie, answer, keys, parameters, streams_max: 2, arrival };
         service.engine.join_client(service.circuit, &rendezvous, now).expect("it is unused");

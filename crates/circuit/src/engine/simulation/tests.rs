@@ -8,7 +8,7 @@ use std::time::Duration;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
-use super::world::{Uplink, Visit, Visitor, World};
+use super::world::{Uplink, Visit, World};
 use crate::CircuitPreference;
 use crate::limits::BUILD_CELLS;
 use crate::message::DATA_BYTES_MAX;
@@ -20,6 +20,7 @@ const END: Duration = Duration::from_secs(151);
 
 const PAGE: Visit = Visit {
     group: "pages",
+    service: "site",
     bytes: 300_000,
     parts: 1,
     patience: Duration::from_secs(30),
@@ -204,14 +205,7 @@ fn small_pages_chat_and_steady_streams_pass_a_crowd() {
         for (per_second, visit) in groups {
             crowd.add(per_second * crowd.uplink.mbit / 4.0, CROWD_SECONDS, |_| visit);
         }
-        let served = groups.map(|(_, visit)| crowd.served(visit.group, COUNTED_SECONDS));
-        for (number, visitor) in crowd.world.visitors.iter().enumerate() {
-            let Visitor { visit, arrival, is_served, received_bytes, .. } = visitor;
-            if visit.group == "steady" && !keeps_equal_shares {
-                println!("{number} came at {arrival:.0?}: {received_bytes} bytes, {is_served}");
-            }
-        }
-        served
+        groups.map(|(_, visit)| crowd.served(visit.group, COUNTED_SECONDS))
     });
     println!("small, chat, steady: {ours:.0?} % served, and {equal:.0?} % with equal shares");
     assert!(ours.iter().all(|served| *served >= 95.0), "{ours:?}");
@@ -264,4 +258,25 @@ fn the_link_says_that_it_is_full_and_recovers_with_the_end_of_the_crowd() {
     let lost = crowd.world.visitors.iter().filter(|visitor| !visitor.is_served).count() as u64;
     let abandoned = crowd.world.pressure.abandoned_total();
     assert!((9 * lost / 10..=lost).contains(&abandoned), "{abandoned} of {lost}");
+}
+
+#[test]
+fn an_upgrade_in_a_crowd_serves_nearly_as_many_as_none() {
+    for times in [2.0, 4.0] {
+        let [none, inherited, forgotten] = [None, Some(true), Some(false)].map(|inherits| {
+            let mut crowd = Crowd::new(uplink());
+            crowd.offer(times, PAGE);
+            crowd.world.run_until(Duration::from_secs(90));
+            let overloaded = crowd.world.pressure.export(crowd.world.now());
+            if let Some(inherits) = inherits {
+                crowd.world.start_process(if inherits { &overloaded } else { &[] });
+            }
+            crowd.served("pages", COUNTED_SECONDS)
+        });
+        println!(
+            "{times} times: {none:.0} % served, {inherited:.0} % around an upgrade, and \
+             {forgotten:.0} % around one without the link's state"
+        );
+        assert!(inherited >= 0.8 * none && inherited > forgotten);
+    }
 }

@@ -24,7 +24,7 @@ use crate::message::{Message, command, reason};
 use crate::speed::far_side::swap_directions;
 use crate::{
     CircuitKey, CircuitPreference, ClientArrival, EngineEvent, LinkKey, LinkPressure, NativeEngine,
-    Parameters, StreamKey, VegasParameters,
+    Parameters, ServiceKey, StreamKey, VegasParameters,
 };
 
 const STEP: Duration = Duration::from_millis(10);
@@ -50,6 +50,8 @@ pub(super) struct Uplink {
 pub(super) struct Visit {
     /// A name under which visits are counted together.
     pub(super) group: &'static str,
+    /// The name of the service that is visited.
+    pub(super) service: &'static str,
     pub(super) bytes: usize,
     /// The backend writes `bytes` so many times, a second apart.
     pub(super) parts: u32,
@@ -71,6 +73,8 @@ pub(super) struct Visitor {
     pub(super) is_served: bool,
     pub(super) received_bytes: usize,
     round_trip: Duration,
+    /// The index of the core that has the visitor's circuit.
+    core: usize,
     has_left: bool,
     circuit: Option<(CircuitKey, Run)>,
     has_begun: bool,
@@ -98,7 +102,9 @@ enum Action {
 
 pub(super) struct World {
     uplink: Uplink,
-    cores: [(NativeEngine, LinkKey); 2],
+    /// Two for each process; the last two get the new visitors.
+    cores: Vec<(NativeEngine, LinkKey)>,
+    /// That of the newest process.
     pub(super) pressure: Arc<LinkPressure>,
     pub(super) visitors: Vec<Visitor>,
     /// The visitor of each stream, by the core and the stream's index.
@@ -123,17 +129,10 @@ impl Uplink {
 
 impl World {
     pub(super) fn new(uplink: Uplink, seed: u64) -> World {
-        let pressure = Arc::<LinkPressure>::default();
-        let core = |number| {
-            let mut engine = NativeEngine::new(CipherBackend::detect(), [number; 32], usize::MAX);
-            engine.keeps_equal_shares = uplink.keeps_equal_shares;
-            let link = engine.add_shared_link(Arc::clone(&pressure));
-            (engine, link)
-        };
-        World {
+        let mut world = World {
             uplink,
-            cores: [0, 1].map(core),
-            pressure,
+            cores: Vec::new(),
+            pressure: Arc::default(),
             visitors: Vec::new(),
             streams: HashMap::new(),
             actions: BTreeMap::new(),
@@ -144,6 +143,20 @@ impl World {
             batch_count: 0,
             payload: vec![7; 32 * 1024].into(),
             rng: StdRng::seed_from_u64(seed),
+        };
+        world.start_process(&[]);
+        world
+    }
+
+    /// Gives the new visitors to a new process, which inherits the `overloaded` services.
+    pub(super) fn start_process(&mut self, overloaded: &[ServiceKey]) {
+        self.pressure = Arc::default();
+        self.pressure.inherit(overloaded, self.now());
+        for number in 0..2 {
+            let mut engine = NativeEngine::new(CipherBackend::detect(), [number; 32], usize::MAX);
+            engine.keeps_equal_shares = self.uplink.keeps_equal_shares;
+            let link = engine.add_shared_link(Arc::clone(&self.pressure));
+            self.cores.push((engine, link));
         }
     }
 
@@ -163,6 +176,7 @@ impl World {
             is_served: false,
             received_bytes: 0,
             round_trip,
+            core: 0,
             has_left: false,
             circuit: None,
             has_begun: false,
@@ -180,7 +194,7 @@ impl World {
             {
                 let (number, action) = first.remove();
                 self.perform(number, action);
-                self.handle_events(number % 2);
+                self.handle_events(self.visitors[number].core);
             }
             self.fill_link();
         }
@@ -194,7 +208,7 @@ impl World {
     fn perform(&mut self, number: usize, action: Action) {
         let now = self.now();
         let visitor = &mut self.visitors[number];
-        let Visit { bytes, parts, patience, effort, .. } = visitor.visit;
+        let Visit { service, bytes, parts, patience, effort, .. } = visitor.visit;
         let second = Duration::from_secs(1);
         match action {
             Action::Arrive => {
@@ -202,13 +216,13 @@ impl World {
                 self.plan(self.time + 2 * self.uplink.guard_delay, number, Action::Introduce);
             }
             Action::Introduce if self.uplink.guard_delay.is_zero() => {
-                self.build_circuit(number, ClientArrival { at: now, effort });
+                self.build_circuit(number, introduction(service, effort, now));
             }
             // Behind a full guard, the pool of stems is often empty.
             Action::Introduce => {
                 let hop_time = visitor.round_trip + self.uplink.buffer;
                 let built_at = self.time + hop_time * self.rng.random_range(1..=3);
-                self.plan(built_at, number, Action::Join(ClientArrival { at: now, effort }));
+                self.plan(built_at, number, Action::Join(introduction(service, effort, now)));
             }
             Action::Join(arrival) => self.build_circuit(number, arrival),
             Action::Begin if visitor.has_left => self.plan(self.time, number, Action::Destroy),
@@ -237,7 +251,7 @@ impl World {
             }
             Action::Expect(part) => self.plan(self.time + second, number, Action::Expect(part + 1)),
             Action::Destroy => {
-                let (engine, link) = &mut self.cores[number % 2];
+                let (engine, link) = &mut self.cores[visitor.core];
                 let destroy = cell::empty(circuit_id(number), cell::command::DESTROY);
                 engine.receive(*link, &[destroy], now);
                 visitor.circuit = None;
@@ -248,10 +262,11 @@ impl World {
     /// Gives a visitor a joined circuit, unless its core turns it away.
     fn build_circuit(&mut self, number: usize, arrival: ClientArrival) {
         let now = self.now();
-        let (engine, link_key) = &mut self.cores[number % 2];
         let visitor = &mut self.visitors[number];
+        visitor.core = self.cores.len() - 2 + number % 2;
+        let (engine, link_key) = &mut self.cores[visitor.core];
         let Visit { effort, preference, .. } = visitor.visit;
-        if effort == 0 && !engine.admit_client(now) {
+        if effort == 0 && !engine.admit_client(arrival.service, now) {
             return;
         }
         let link = engine.links.get_mut(link_key.0).expect("the link stays");
@@ -299,7 +314,7 @@ impl World {
         let visitor = &mut self.visitors[number];
         visitor.unwritten_bytes = 0;
         if let Some(stream) = visitor.stream.take() {
-            self.cores[number % 2].0.end(stream, reason::MISC, now);
+            self.cores[visitor.core].0.end(stream, reason::MISC, now);
         }
         self.begin_stream(number);
     }
@@ -328,7 +343,7 @@ impl World {
         let mut cells = [message.cell(circuit_id(number), false, &mut self.rng)];
         run.cells = 0..1;
         crypto::seal(slice::from_mut(run), &mut cells, &mut [Tag::default()]);
-        let (engine, link) = &mut self.cores[number % 2];
+        let (engine, link) = &mut self.cores[self.visitors[number].core];
         engine.receive(*link, &cells, now);
     }
 
@@ -354,8 +369,8 @@ impl World {
     /// Writes what a visitor's backend has produced, until the stream blocks.
     fn write(&mut self, number: usize) {
         let now = self.now();
-        let engine = &mut self.cores[number % 2].0;
         let visitor = &mut self.visitors[number];
+        let engine = &mut self.cores[visitor.core].0;
         while let Some(stream) = visitor.stream.filter(|_| visitor.unwritten_bytes > 0) {
             let bytes = self.payload.slice(..visitor.unwritten_bytes.min(self.payload.len()));
             match engine.write_shared(stream, &bytes, now) {
@@ -379,7 +394,7 @@ impl World {
             && self.cores.iter().any(|(engine, link)| engine.has_cells(*link))
         {
             self.batch_count += 1;
-            let core = self.batch_count % 2;
+            let core = self.batch_count % self.cores.len();
             let (engine, link) = &mut self.cores[core];
             let mut wire = Vec::new();
             engine.transmit(*link, &mut wire, cells_max, now);
@@ -429,6 +444,10 @@ impl World {
             self.plan(received_at, number, Action::Receive(bytes));
         }
     }
+}
+
+fn introduction(service: &str, effort: u32, at: Instant) -> ClientArrival {
+    ClientArrival { service: ServiceKey::named(service), at, effort }
 }
 
 fn circuit_id(visitor: usize) -> u32 {

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use super::{Crowd, PAGE, Uplink, Visit};
+use super::{COUNTED_SECONDS, Crowd, PAGE, Uplink, Visit};
 
 const DOWNLOAD: Visit =
     Visit { group: "downloads", bytes: 1 << 30, patience: Duration::from_secs(3600), ..PAGE };
@@ -49,14 +49,54 @@ fn a_visitor_who_cancels_downloads_or_skips_through_a_film_takes_nothing_from_th
     assert!(rates.iter().all(|[ours, equal]| *ours >= 0.95 * equal), "{rates:?}");
 }
 
-/// An attacker with a new circuit for each cancel looks like a crowd.
-#[test]
-fn a_forced_overload_leaves_long_downloads_equal_shares_once_the_cancels_end() {
-    fn add_cancels(crowd: &mut Crowd) {
-        let patience = Duration::from_secs(5);
-        crowd.add(1.0, 60..90, |_| Visit { patience, ..OTHER_DOWNLOAD });
+/// Adds an attacker who cancels a download on a new circuit each second, and so looks like a crowd.
+fn add_cancels(crowd: &mut Crowd, seconds: Range<u64>) {
+    let patience = Duration::from_secs(5);
+    for second in seconds {
+        crowd.add(1.0, second..second + 1, |_| Visit { patience, ..OTHER_DOWNLOAD });
     }
-    slowest_download("during a cancel each second", 75..95, add_cancels);
-    let [ours, equal] = slowest_download("after them", 100..160, add_cancels);
-    assert!(ours >= 0.95 * equal, "{ours} beside {equal}");
+}
+
+#[test]
+fn a_feigned_crowd_leaves_long_downloads_half_of_the_link_and_all_of_it_afterwards() {
+    let [ours, _] =
+        slowest_download("a feigned crowd", 90..150, |crowd| add_cancels(crowd, 60..150));
+    // Half of the link is 10.1 kB/s for each, and the attacker's handshakes pass them.
+    assert!(ours >= 9.0, "{ours}");
+    let rates = [
+        slowest_download("after it", 100..160, |crowd| add_cancels(crowd, 60..90)),
+        slowest_download("after an early one", 100..160, |crowd| add_cancels(crowd, 0..30)),
+    ];
+    assert!(rates.iter().all(|[ours, equal]| *ours >= 0.9 * equal), "{rates:?}");
+}
+
+/// The worst load for that rule: an attacker's patient circuits are there before the crowd.
+#[test]
+fn long_downloads_leave_a_crowd_half_of_the_link() {
+    let (ours, equal) =
+        super::compare("beside 200", super::uplink(), ("pages", 130..190), |crowd| {
+            crowd.add(20.0, 0..10, |_| DOWNLOAD);
+            crowd.add(2.0 * super::capacity(crowd.uplink, PAGE.bytes), 70..220, |_| PAGE);
+        });
+    assert!(2.0 * ours >= 35.0 && equal < 10.0, "{ours} beside {equal}");
+}
+
+#[test]
+fn a_crowd_at_one_service_leaves_another_its_pages() {
+    for (crowd_bytes, times, share) in [(300_000, 2.0, 0.1), (300_000, 4.0, 0.4), (2_000, 2.0, 0.3)]
+    {
+        let [own, shared] = ["blog", PAGE.service].map(|service| {
+            let mut crowd = Crowd::new(super::uplink());
+            crowd.offer(times, Visit { bytes: crowd_bytes, ..PAGE });
+            crowd.offer(share, Visit { group: "quiet", service, bytes: 100_000, ..PAGE });
+            ["quiet", "pages"].map(|group| crowd.served(group, COUNTED_SECONDS))
+        });
+        println!(
+            "{share} of the link beside {crowd_bytes} bytes at {times} times: {own:.0?} % of both \
+             served, and {shared:.0?} % as one service"
+        );
+        let [quiet, crowded] = own;
+        assert!(quiet >= 99.0, "{own:?}");
+        assert!(crowded * times >= 60.0 * (1.0 - share), "the crowd gets the rest: {own:?}");
+    }
 }
