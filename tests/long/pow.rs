@@ -1,6 +1,8 @@
 //! Proof of work with the real timers: beside a C tor service with its defence on, for the
 //! service's own visits, and together with Hydra.
 
+mod c_tor_client;
+
 use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
