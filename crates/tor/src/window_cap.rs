@@ -3,6 +3,7 @@
 //! If the path stalls behind the guard, all cells in flight end up in the guard's queue. A guard
 //! closes a circuit whose queue reaches a limit, and after five such circuits it refuses our
 //! address for an hour (`dos_num_circ_max_outq`). So the congestion window stays below that limit.
+//! From the rendezvous point on, the cells wait in inbound queues, which have a limit of their own.
 //! Messages such as END and SENDME are outside the window, so the cap makes a full queue unlikely,
 //! and not impossible.
 
@@ -27,7 +28,7 @@ pub(crate) struct RelayQueues {
 /// The limit that applies to one circuit's window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WindowCap {
-    /// The circuit's first relay closes it when so many cells are queued.
+    /// A relay closes the circuit when so many cells are queued.
     Queue(i32),
     /// The operator has set `cc_cwnd_max`, which holds instead.
     Overridden,
@@ -52,9 +53,10 @@ impl RelayQueues {
     }
 
     /// Returns the cap of a circuit through a guard, or with `is_direct` that of a circuit whose
-    /// only relay is the rendezvous point.
+    /// only relay is the rendezvous point. Such a circuit has no outbound queue.
     pub(crate) fn cap(self, is_direct: bool) -> WindowCap {
-        WindowCap::Queue(if is_direct { self.inbound_cells } else { self.outbound_cells })
+        let smaller_cells = self.inbound_cells.min(self.outbound_cells);
+        WindowCap::Queue(if is_direct { self.inbound_cells } else { smaller_cells })
     }
 }
 
@@ -114,6 +116,13 @@ mod tests {
         assert_eq!(windows(GUARD, "circ_max_cell_queue_size=700"), [558, 558, 500]);
         // The specification allows no lower values of these three parameters.
         assert_eq!(windows(GUARD, "circ_max_cell_queue_size_out=-2147483648"), [500, 500, 100]);
+    }
+
+    #[test]
+    fn a_circuit_through_a_guard_also_fits_the_queue_of_the_rendezvous_point() {
+        let both = "circ_max_cell_queue_size=700 circ_max_cell_queue_size_out=2500";
+        assert_eq!(windows(GUARD, both), [558, 558, 500]);
+        assert_eq!(windows(DIRECT, both), [558, 558, 500]);
     }
 
     #[test]
