@@ -5,7 +5,9 @@ use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::os::unix::net::UnixStream;
 
 use nix::sys::signal::Signal;
-use rustbalance::{ConfigBuilder, ErrorKind, Launch, NewService, PortBuilder, ServiceBuilder};
+use rustbalance::{
+    ConfigBuilder, ErrorKind, Launch, MasterKey, NewService, PortBuilder, Running, ServiceBuilder,
+};
 use support::program::{Answer, NO_NETWORK, Place};
 use support::running::Process;
 
@@ -150,14 +152,44 @@ fn a_node_of_a_cluster_refuses_with_the_reason() {
     assert_refused(&service(&place, &[&["add"], &PORT]), "the other nodes would not serve it");
 }
 
-#[tokio::test]
-async fn the_library_starts_without_a_service_and_returns_a_new_key_once() {
-    let place = Place::new();
+/// Starts the library with one instance, and without a service.
+fn launch(place: &Place) -> Running {
     let mut tables: toml::Table = NO_NETWORK.parse().expect("the text is TOML");
     let arti = tables.remove("arti").expect("the text has this table");
     let config = ConfigBuilder::new(place.path("state")).instances(1).set("arti", arti);
     let launch = Launch::new_full(config.build_full().expect("no service is needed"));
-    let running = launch.spawn(drop).expect("no network is needed");
+    launch.spawn(drop).expect("no network is needed")
+}
+
+#[test]
+fn the_client_key_of_an_onion_backend_is_checked_when_its_service_is_added() {
+    let place = Place::new();
+    let running = launch(&place);
+    let onion = MasterKey::generate().onion_address().to_string();
+    let file = place.path("backend.auth_private");
+    let backend = toml::Table::from_iter([
+        ("address".to_owned(), format!("{onion}:80").into()),
+        ("client_key".to_owned(), file.display().to_string().into()),
+    ]);
+    let add = || {
+        let port = PortBuilder::new(80).set("backends", vec![backend.clone()]);
+        running.add_service(NewService::new(ServiceBuilder::new("mirror").port(port)))
+    };
+    let line = format!("{}:descriptor:x25519:{}\n", &onion[..56], "A".repeat(52));
+    for (reason, next_text) in [("correct `client_key`", "nonsense"), ("no private key", &line)] {
+        let error = add().expect_err("the key cannot be read");
+        assert!(error.kind() == ErrorKind::Config && error.to_string().contains(reason), "{error}");
+        std::fs::write(&file, next_text).expect("the place is writable");
+        let private = std::fs::Permissions::from_mode(0o600);
+        std::fs::set_permissions(&file, private).expect("the file is ours");
+    }
+    add().expect("the key is right");
+}
+
+#[tokio::test]
+async fn the_library_starts_without_a_service_and_returns_a_new_key_once() {
+    let place = Place::new();
+    let running = launch(&place);
     let new = |port: PortBuilder| NewService::new(ServiceBuilder::new("mirror").port(port));
     let hello = || new(PortBuilder::new(80).set("hello", true));
 

@@ -165,6 +165,11 @@ impl AddedServices {
         let mask = FileMask::random();
         let definition = ServiceDefinition { id, table, base, is_single_onion, mask, is_bound };
         let checked = definition.check(key, &config, &common.handlers)?;
+        // Not a part of `check`: a file that is lost later must not prevent an upgrade.
+        let problems = crate::services::clients::private_key_problems(&checked.config);
+        if !problems.is_empty() {
+            return Err(AdminError::invalid(problems));
+        }
         self.check_can_serve(&checked)?;
         self.check_count(config.added_services_max)?;
         // An existing key may have been that of a configured service with more protections.

@@ -30,19 +30,23 @@ pub(crate) fn problems(config: &FullConfig, service: &ServiceConfig) -> Vec<Stri
         problems.extend(mismatch.map(|error| error.to_string()));
         problems.extend(list.err().map(|error| format!("{error}; put a copy back, or remove it")));
     }
-    let keys = settings.remotes.iter().filter_map(|remote| remote.client_key.as_ref());
-    let backends = service.ports.iter().flat_map(|port| port.target.configs());
-    let keys = keys.chain(backends.filter_map(|backend| backend.client_key.as_ref()));
-    let errors = keys.filter_map(|path| read_private(path).err());
-    problems.extend(errors.map(|error| error.to_string()));
+    problems.extend(private_key_problems(service));
     problems
 }
 
-/// Returns an error message if a service's directory of authorized clients cannot be read. For a
-/// service that is added at run time, this is the only check of [`problems`] that is made.
+/// Returns an error message if a service's directory of authorized clients cannot be read.
 pub(crate) fn directory_problem(service: &ServiceConfig) -> Option<String> {
     let directory = service.settings.clients_directory.as_ref()?;
     read_directory(directory).err().map(|error| error.to_string())
+}
+
+/// Returns an error message for each `client_key` of a remote instance or an onion backend that
+/// cannot be read.
+pub(crate) fn private_key_problems(service: &ServiceConfig) -> Vec<String> {
+    let keys = service.settings.remotes.iter().filter_map(|remote| remote.client_key.as_ref());
+    let backends = service.ports.iter().flat_map(|port| port.target.configs());
+    let keys = keys.chain(backends.filter_map(|backend| backend.client_key.as_ref()));
+    keys.filter_map(|path| read_private(path).err()).map(|error| error.to_string()).collect()
 }
 
 /// Read the authorized clients of all services again. Blocks.
