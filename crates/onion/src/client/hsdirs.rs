@@ -4,19 +4,18 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use rustbalance_runtime as runtime;
-use rustbalance_tor::circuits::DirCircuit;
 use rustbalance_tor::stack::CircuitPool;
 use rustbalance_tor::turns::Purpose;
 use rustbalance_types::clock;
 use rustbalance_types::secret::SecretBytes;
 use rustbalance_vault::OnionAddress;
 use tor_checkable::TimeBound as _;
-use tor_dirclient::request::HsDescDownloadRequest;
 use tor_linkspec::OwnedCircTarget;
 use tor_netdir::Timeliness;
 use tor_netdoc::doc::hsdesc::{HsDesc, HsDescError};
 
 use super::steps::{StepError, StepResult, failed};
+use crate::descriptor::download::download;
 use crate::descriptor::hash_ring::asked_hsdirs;
 use crate::descriptor::period::ReadKeys;
 use crate::external::foreign::ForeignKeys;
@@ -45,10 +44,8 @@ pub(crate) async fn ask(
     hsdir: OwnedCircTarget,
     keys: &ReadKeys,
 ) -> StepResult<HsDesc> {
-    let request = HsDescDownloadRequest::new(keys.blinded);
-    let response = loop {
-        pool.turn(purpose).await.map_err(failed)?;
-        match pool.ask_hsdir(hsdir.clone(), DirCircuit::Client, &request).await {
+    let text = loop {
+        match download(pool, purpose, hsdir.clone(), keys.blinded, None).await {
             // arti chooses vanguards in a task of its own, and has no call that waits for them.
             // The step's time limit ends this loop.
             Err(error) if error.lacks_vanguards() => {}
@@ -56,11 +53,7 @@ pub(crate) async fn ask(
         }
         runtime::sleep(Duration::from_millis(limits::CLIENT_PROBE_DIRECTORY_POLL_MS)).await;
     };
-    if response.status_code() == 404 {
-        return Err(StepError::NoDescriptor);
-    }
-    let text = response.into_output_string().map_err(failed)?;
-    read(&text, keys, clock::wall())
+    read(&text.ok_or(StepError::NoDescriptor)?, keys, clock::wall())
 }
 
 /// Verifies and decrypts a descriptor.

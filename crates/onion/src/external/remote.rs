@@ -31,6 +31,7 @@ use rand::seq::SliceRandom as _;
 use rustbalance_runtime as runtime;
 use rustbalance_tor::circuits::RequestError;
 use rustbalance_tor::stack::CircuitPool;
+use rustbalance_tor::turns::Purpose;
 use rustbalance_types::clock;
 use rustbalance_vault::client_keys::read_private;
 use rustbalance_vault::{KeyError, OnionAddress};
@@ -42,7 +43,7 @@ use self::timing::{Timing, jittered};
 use self::view::RemoteView;
 use super::foreign::{Foreign, ForeignError, ForeignKeys};
 use crate::config::RemoteConfig;
-use crate::descriptor::download::download;
+use crate::descriptor::download::{SizeCheck, download};
 use crate::descriptor::hash_ring::asked_hsdirs;
 use crate::instance_table::external_instance::ExternalInstance;
 use crate::limits;
@@ -229,7 +230,9 @@ impl Remote {
         let bytes_max = self.service.settings.defence.hsdir_bytes_max;
         let mut failure = FetchError::NoHsDirs;
         for hsdir in hsdirs.into_iter().take(limits::REMOTE_HSDIRS_TRIED_MAX) {
-            let error = match download(&self.pool, defence, bytes_max, hsdir, keys.blinded).await {
+            let check = Some(SizeCheck { defence, bytes_max });
+            let error = match download(&self.pool, Purpose::Poll, hsdir, keys.blinded, check).await
+            {
                 Ok(Some(text)) => {
                     let secret = client_key.as_deref().copied();
                     match keys.read_as(secret, &text, &netdir, clock::wall()) {

@@ -11,13 +11,14 @@ use futures::stream::BoxStream;
 use rustbalance_runtime::CoreId;
 use rustbalance_tor::circuits::RequestError;
 use rustbalance_tor::stack::{CircuitPool, TorStack};
+use rustbalance_tor::turns::Purpose;
 use tor_hscrypto::pk::HsBlindId;
 use tor_linkspec::OwnedCircTarget;
 use tor_netdir::Timeliness;
 
 use super::SparePool;
 use super::network_view::NetworkView;
-use crate::descriptor::download::download;
+use crate::descriptor::download::{SizeCheck, download};
 use crate::probe::visit::PointAccess;
 use crate::publish::hsdir::{self, UploadError};
 use crate::service::Service;
@@ -110,7 +111,8 @@ impl TorAccess for StackAccess {
         key: HsBlindId,
     ) -> Result<Option<String>, RequestError> {
         let Service { settings, defence, .. } = &*self.service;
-        download(&self.pool, defence, settings.defence.hsdir_bytes_max, hsdir, key).await
+        let check = SizeCheck { defence, bytes_max: settings.defence.hsdir_bytes_max };
+        download(&self.pool, Purpose::Poll, hsdir, key, Some(check)).await
     }
 
     fn points(&self) -> &dyn PointAccess {
