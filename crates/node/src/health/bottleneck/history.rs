@@ -20,7 +20,7 @@ pub(super) enum Counted {
     LinkBytes,
     CreatesRefused,
     /// Rendezvous that were not begun because guards refuse circuits.
-    Braked,
+    Throttled,
     /// Rendezvous that were tried, and those of them that were slow or have failed.
     Rendezvous,
     SlowRendezvous,
@@ -210,9 +210,9 @@ fn totals(status: &FullStatus) -> BTreeMap<Counted, u64> {
 /// Returns the counters of an instance of this process.
 fn instance_totals(instance: &InstanceStatus) -> [(Counted, u64); 7] {
     let count = |total: Option<u64>| total.unwrap_or(0);
-    let braked = count(instance.rendezvous_braked_total);
+    let throttled = count(instance.rendezvous_braked_total);
     let given_up = count(instance.rendezvous_given_up_total);
-    let failed = count(instance.rendezvous_failed_total).saturating_sub(braked + given_up);
+    let failed = count(instance.rendezvous_failed_total).saturating_sub(throttled + given_up);
     let times = instance.rendezvous_times.as_ref();
     let slow = times.map_or(0, |times| longer_than(times, limits::SLOW_MS));
     [
@@ -220,7 +220,7 @@ fn instance_totals(instance: &InstanceStatus) -> [(Counted, u64); 7] {
         (Counted::Dropped, count(instance.queue_full_total) + given_up),
         (Counted::Streams, count(instance.streams_total)),
         (Counted::PayloadBytes, count(instance.bytes_in_total) + count(instance.bytes_out_total)),
-        (Counted::Braked, braked),
+        (Counted::Throttled, throttled),
         (Counted::Rendezvous, times.map_or(0, Durations::count) + failed),
         (Counted::SlowRendezvous, slow + failed),
     ]

@@ -117,11 +117,11 @@ fn links(evidence: &Evidence, advice: &CapacityAdvice) -> Option<BottleneckStatu
 fn refusals(evidence: &Evidence) -> Option<BottleneckStatus> {
     let refused = evidence.count(Counted::CreatesRefused);
     let accepted: u64 = evidence.links.values().map(|link| link.samples.creates).sum();
-    let braked = evidence.count(Counted::Braked);
+    let throttled = evidence.count(Counted::Throttled);
     let is_refusing = is_marked(Fraction::of(refused, refused + accepted), limits::SOME_PERCENT);
-    (is_refusing || braked >= limits::EVENTS_MIN).then(|| {
+    (is_refusing || throttled >= limits::EVENTS_MIN).then(|| {
         let text =
-            format!("guards refused {refused} circuits, and {braked} clients were held back");
+            format!("guards refused {refused} circuits, and {throttled} clients were held back");
         verdict(Bottleneck::Guard, text, "look for another Tor process on this IP address")
     })
 }
