@@ -20,6 +20,8 @@ mod building;
 mod closing;
 #[path = "engine/flow.rs"]
 mod flow;
+#[path = "engine/half_closed.rs"]
+mod half_closed;
 #[path = "engine/hostile.rs"]
 mod hostile;
 #[path = "engine/points.rs"]

@@ -142,6 +142,18 @@ fn both_libraries_agree_and_refuse_keys_of_small_order() {
 }
 
 #[test]
+fn an_introduction_that_is_too_short_for_its_key_and_mac_is_refused() {
+    let point = IntroductionKeys { auth_key: &[1; 32], secret: &[2; 32], public: &[3; 32] };
+    let bytes = [9; 65];
+    let cut = |length| EncryptedIntroduction { point, header: &[], encrypted: &bytes[..length] };
+    let messages = Vec::from_iter((0..=bytes.len()).map(cut));
+    for backend in crate::crypto::CipherBackend::available() {
+        let decrypted = Introduced::decrypt_all(backend, &[&[4; 32]], &messages);
+        assert_eq!(decrypted.iter().filter(|client| client.is_none()).count(), messages.len());
+    }
+}
+
+#[test]
 fn a_relay_must_grant_exactly_what_was_requested() {
     use HandshakeError::{Malformed, NoCongestionControl, SendmeIncrement, UnrequestedExtension};
     for kind in [HandshakeKind::NtorV3Congestion, HandshakeKind::NtorV3Cgo] {
