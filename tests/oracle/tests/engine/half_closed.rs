@@ -8,11 +8,9 @@ use rustbalance_circuit::message::command::{CONNECTED, DATA, END};
 use rustbalance_circuit::message::reason;
 use rustbalance_circuit::{CloseCause, limits};
 
+use crate::hostile::DROP;
 use crate::network::{FLOWS, Network, VEGAS};
 use crate::visit::{FIRST, SECOND, USUAL_BYTES, Visit};
-
-const DROP: u8 = 10;
-const RESOLVED: u8 = 12;
 
 /// The first circuit may have one stream, so each further BEGIN leaves a half-closed stream.
 fn visit_with_one_stream() -> Visit {
@@ -24,7 +22,7 @@ fn visit_with_one_stream() -> Visit {
 #[test]
 fn a_half_closed_stream_refuses_what_an_open_stream_refuses() {
     for vegas in FLOWS {
-        for (command, data) in [(DATA, &b""[..]), (CONNECTED, b""), (DROP, b""), (RESOLVED, b"x")] {
+        for (command, data) in [(DATA, &b""[..]), (CONNECTED, b""), (DROP, b"")] {
             let mut visit = Visit::new(vegas);
             visit.network.engine.end(visit.stream, reason::MISC, visit.network.now);
             visit.assert_open();

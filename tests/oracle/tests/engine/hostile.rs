@@ -13,7 +13,8 @@ use crate::network::{FLOWS, HANDSHAKES, Network, VEGAS};
 use crate::relay::compose;
 use crate::visit::{FIRST, USUAL_BYTES, Visit};
 
-const DROP: u8 = 10;
+pub(crate) const DROP: u8 = 10;
+const RESOLVED: u8 = 12;
 const BEGIN_DIR: u8 = 13;
 
 /// After a download of so many bytes, all messages but the last are harmless.
@@ -70,6 +71,7 @@ fn drop_and_other_messages_without_a_place_close_the_circuit() {
         (BEGIN, 2, b":http\0"),
         (BEGIN_DIR, 2, b""),
         (CONNECTED, 1, b""),
+        (RESOLVED, 1, b"\0\x01x\0\0\0\0"),
         (END, 0, &[6]),
         (EXTEND2, 0, b""),
         (255, 1, b""),
