@@ -39,6 +39,8 @@ use crate::{Client, Lab};
 pub const PATIENCE: Duration = Duration::from_secs(30);
 /// A delay for [`RoughRelay::slow`] that [`is_slow`] tells from the distance between relays.
 pub const SLOW: Duration = Duration::from_millis(500);
+/// A delay for [`RoughRelay::delay_creates`]. C tor queues handshakes for up to 1.75 s.
+pub const FLOODED: Duration = Duration::from_millis(1500);
 
 /// How a rough network is made.
 #[derive(Clone, Copy, Debug, Default)]

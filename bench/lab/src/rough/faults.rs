@@ -14,6 +14,8 @@ pub(super) enum Field {
     RefusedPerMille,
     /// Whether the relay loses every CREATED2.
     LosesCreated,
+    /// The milliseconds for which each CREATE2 waits, unless it is refused.
+    CreateDelayMs,
     /// CREATE2 cells so far.
     Creates,
     /// Those of them that were refused.

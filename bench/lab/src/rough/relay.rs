@@ -46,6 +46,13 @@ impl RoughRelay {
         self.switches.set(Field::RefusedPerMille, per_mille);
     }
 
+    /// Has each CREATE2 that the relay does not refuse wait for this time, as in a queue of
+    /// handshakes. All other cells pass meanwhile.
+    pub fn delay_creates(&self, delay: Duration) {
+        let ms = u32::try_from(delay.as_millis()).unwrap_or(u32::MAX);
+        self.switches.set(Field::CreateDelayMs, ms);
+    }
+
     /// Has the relay lose every CREATED2: it takes circuits, and never answers an EXTEND2.
     pub fn cannot_extend(&self, is_broken: bool) {
         self.switches.set(Field::LosesCreated, is_broken.into());

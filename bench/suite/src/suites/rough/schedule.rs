@@ -8,7 +8,7 @@ use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand::{RngExt as _, SeedableRng as _};
 
 /// The length of a schedule that has each step once.
-pub(crate) const MINUTES: u64 = 40;
+pub(crate) const MINUTES: u64 = 46;
 /// Seconds before the first step.
 const WARM_UP: u64 = 60;
 /// Seconds after a fault of relays.
@@ -38,6 +38,10 @@ pub(crate) enum Fault {
     BadDay,
     /// The first relay refuses half of its CREATEs, and the second cannot extend circuits.
     Overload(Target, Target),
+    /// Both guards delay CREATEs, and the vanguard's process is stopped.
+    SlowGuards(Target),
+    /// Both guards refuse half of their CREATEs, and delay the others.
+    FullGuards,
     /// The relay's process is stopped.
     Frozen(Target),
     /// The uplinks of all subjects drop packets.
@@ -61,6 +65,8 @@ impl Step {
         let name = match self.fault {
             Fault::BadDay => "relays refuse 5 to 6 %",
             Fault::Overload(..) => "half refused, no extends",
+            Fault::SlowGuards(_) => "slow guards, a vanguard frozen",
+            Fault::FullGuards => "slow guards refuse half",
             Fault::Frozen(Target::Guard(_)) => "a guard frozen",
             Fault::Frozen(Target::Vanguard(_)) => "a vanguard frozen",
             Fault::Dropped => "packets dropped",
@@ -115,6 +121,8 @@ impl Schedule {
             let mut pass = vec![
                 (Fault::BadDay, 120),
                 (Fault::Overload(guard(), second_hops[1]), 300),
+                (Fault::SlowGuards(second_hops[2]), 120),
+                (Fault::FullGuards, 120),
                 (Fault::Frozen(third_hops[1]), 20),
                 (Fault::Frozen(second_hops[2]), 300),
                 (Fault::Frozen(guard()), 20),
@@ -172,17 +180,18 @@ mod tests {
     use super::{Fault, MINUTES, Schedule, Step};
 
     #[test]
-    fn forty_minutes_have_all_weather_and_no_frozen_relay_is_changed() {
+    fn a_whole_schedule_has_all_weather_and_no_frozen_relay_is_changed() {
         for seed in 0..200 {
             let schedule = Schedule::seeded(seed, 60 * MINUTES);
             assert_eq!(schedule, Schedule::seeded(seed, 60 * MINUTES));
             assert_ne!(schedule, Schedule::seeded(seed + 1, 60 * MINUTES));
             let names: BTreeSet<String> = schedule.steps.iter().map(Step::name).collect();
-            assert_eq!((names.len(), schedule.changes.len()), (10, 4 * 8), "seed {seed}");
+            assert_eq!((names.len(), schedule.changes.len()), (12, 4 * 9), "seed {seed}");
             for (at, _, target) in &schedule.changes {
                 let mut now =
                     schedule.steps.iter().filter(|step| (step.at..=step.end()).contains(at));
-                assert!(now.all(|step| step.fault != Fault::Frozen(*target)), "seed {seed}");
+                let freezing = [Fault::Frozen(*target), Fault::SlowGuards(*target)];
+                assert!(now.all(|step| !freezing.contains(&step.fault)), "seed {seed}");
             }
         }
     }

@@ -1,9 +1,10 @@
 //! Applies a schedule to a rough network. An action that fails is reported and counted.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use anyhow::Result;
-use rustbalance_lab::rough::{Rough, RoughRelay, SLOW};
+use rustbalance_lab::rough::{FLOODED, Rough, RoughRelay, SLOW};
 
 use super::Clock;
 use super::schedule::{Change, Fault, Schedule, Target};
@@ -22,6 +23,8 @@ struct Refusals {
 const USUAL: Refusals = Refusals { guard: 5, vanguard: 20 };
 /// The refusals of [`Fault::BadDay`].
 const BAD_DAY: Refusals = Refusals { guard: 50, vanguard: 60 };
+/// The refusals of [`Fault::FullGuards`].
+const FULL_GUARDS: Refusals = Refusals { guard: 500, ..USUAL };
 
 /// A schedule under way.
 pub(crate) struct Weather<'a> {
@@ -91,6 +94,14 @@ impl<'a> Weather<'a> {
                 self.relay(guard).refuse(if is_on { 500 } else { USUAL.guard });
                 self.relay(vanguard).cannot_extend(is_on);
             }
+            Fault::SlowGuards(vanguard) => {
+                self.delay_creates(is_on);
+                self.switch(Fault::Frozen(vanguard), is_on)?;
+            }
+            Fault::FullGuards => {
+                self.delay_creates(is_on);
+                self.refuse(if is_on { FULL_GUARDS } else { USUAL });
+            }
             Fault::Frozen(target) if is_on => self.relay(target).freeze()?,
             Fault::Frozen(target) => self.relay(target).thaw()?,
             Fault::Dropped => self.subjects.iter().for_each(|one| one.machine.drop_packets(is_on)),
@@ -104,6 +115,12 @@ impl<'a> Weather<'a> {
         self.rough.all_guards().for_each(|guard| guard.refuse(refusals.guard));
         let vanguards = self.rough.vanguards(2).iter().chain(self.rough.vanguards(3));
         vanguards.for_each(|vanguard| vanguard.refuse(refusals.vanguard));
+    }
+
+    /// Begins or ends the delay of CREATEs at the services' guards.
+    fn delay_creates(&self, is_on: bool) {
+        let delay = if is_on { FLOODED } else { Duration::ZERO };
+        self.rough.all_guards().for_each(|guard| guard.delay_creates(delay));
     }
 
     /// Returns a target's relay.
