@@ -41,10 +41,17 @@ fn load(clients: &[Client], onions: &[&str], rate: u32, seconds: u64) -> (usize,
     (count, results.into_iter().filter_map(Result::err).collect())
 }
 
-/// A lab with namespaces, and clients in it.
-fn lab() -> (Lab, Vec<Client>) {
-    let options =
-        LabOptions { size: Size::Full, netns: true, quiet: true, ..LabOptions::default() };
+/// A lab with namespaces and these changes to the consensus, and clients in it.
+fn lab(params: &[(&str, i64)]) -> (Lab, Vec<Client>) {
+    let extra_params =
+        Vec::from_iter(params.iter().map(|(name, value)| (name.to_string(), *value)));
+    let options = LabOptions {
+        size: Size::Full,
+        netns: true,
+        quiet: true,
+        extra_params,
+        ..LabOptions::default()
+    };
     let lab = Lab::start(options).expect("network namespaces can be made");
     let clients = (0..3).map(|turn| lab.client(&format!("c{turn}")).expect("it starts")).collect();
     (lab, clients)
@@ -52,7 +59,7 @@ fn lab() -> (Lab, Vec<Client>) {
 
 #[test]
 fn one_link_carries_more_than_two_rendezvous_a_second() {
-    let (lab, clients) = lab();
+    let (lab, clients) = lab(&[]);
     let service = Service::start(&lab, &Spec::default());
     let (count, failed) = load(&clients, &[&service.onion], 4, 180);
     assert!(count >= 700, "{count}");
@@ -74,7 +81,7 @@ fn circuits_refused(lab: &Lab) -> u64 {
 
 #[test]
 fn a_second_link_to_the_same_guard_is_refused_circuits() {
-    let (lab, clients) = lab();
+    let (lab, clients) = lab(&[]);
     // A second process with the first one's guards, at the same address. Guards are on disk for
     // certain once a process has ended.
     let mut earlier = Service::start(&lab, &Spec::default());
@@ -113,7 +120,7 @@ fn a_second_link_to_the_same_guard_is_refused_circuits() {
 /// `steady` relies on this for its clients.
 #[test]
 fn processes_of_many_users_are_not_refused_circuits_at_a_shared_guard() {
-    let (lab, _) = lab();
+    let (lab, _) = lab(&[]);
     let service = Service::start(&lab, &Spec::default());
     let (users, _links) = lab.for_many_users().expect("a namespace can be made");
     let [.., one, other] = lab.relays() else { panic!("the lab has relays") };
@@ -126,7 +133,7 @@ fn processes_of_many_users_are_not_refused_circuits_at_a_shared_guard() {
 
 #[test]
 fn a_second_link_from_another_address_is_not_refused_circuits() {
-    let (lab, clients) = lab();
+    let (lab, clients) = lab(&[]);
     let mut sources = Vec::new();
     for _ in 0..2 {
         sources.push(lab.add_address().expect("a namespace has addresses"));
@@ -146,7 +153,7 @@ fn a_second_link_from_another_address_is_not_refused_circuits() {
 
 #[test]
 fn a_rationed_upgrade_under_load_is_refused_no_circuit() {
-    let (lab, clients) = lab();
+    let (lab, clients) = lab(&[]);
     // Two services: each instance has a point of each, and each has descriptors to upload.
     let port_lines = "[[service]]\nname = \"second\"\n[[service.port]]\nvirtual = 80\nhello = true";
     let spec = Spec {
@@ -190,6 +197,27 @@ fn a_rationed_upgrade_under_load_is_refused_no_circuit() {
     assert!(log.contains("the old process has ended"), "it was not noticed: {log}");
     let ended = || measure::has_ended(new).then_some(());
     wait_until("the last one ends", 60, ended).expect("it drains");
+}
+
+#[test]
+fn a_rationed_upgrade_keeps_to_a_stricter_limit_of_the_consensus() {
+    let (lab, clients) = lab(&[("DoSCircuitCreationRate", 1), ("DoSCircuitCreationBurst", 20)]);
+    let spec = Spec { instances: 4, top_lines: "drain_s = 10".to_owned(), ..Spec::default() };
+    let service = Service::start(&lab, &spec);
+    service.configure(&lab, &upgrading::with_other_links(&spec));
+    let upgraded = std::thread::scope(|scope| {
+        // More clients come than the guards allow, so both processes use their whole shares.
+        let hasty = [clients[0].clone().with_timeout(Duration::from_secs(2))];
+        let onion = service.onion.as_str();
+        scope.spawn(move || load(&hasty, &[onion], 4, 60));
+        upgrading::upgrade(&lab, &service)
+    });
+    upgraded.unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
+    let refused = circuits_refused(&lab);
+    let new = upgrading::serving(&service).expect("it answers");
+    let _ = nix::sys::signal::kill(upgrading::process(new), nix::sys::signal::Signal::SIGTERM);
+    assert_eq!(refused, 0, "a relay has refused CREATEs\n{}", service.log());
+    wait_until("it ends", 60, || measure::has_ended(new).then_some(())).expect("it drains");
 }
 
 /// CREATEs that were refused on the links of the process that answers.

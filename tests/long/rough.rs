@@ -10,6 +10,7 @@ mod frozen_disk;
 mod full_link;
 mod hung_guard;
 mod refusals;
+mod slow_guards;
 mod stall;
 mod take_overs;
 mod uplink;

@@ -9,7 +9,7 @@
 //! The identity is taken from the first CERTS cell, which is the cell that arti verifies. It is
 //! recorded only after arti has accepted the handshake by sending NETINFO.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -37,15 +37,23 @@ const HEARD_INTERVAL: Duration = Duration::from_secs(1);
 /// The circuits whose CREATE has no answer yet, each with the time at which it was sent.
 #[derive(Default)]
 struct UnansweredCreates {
-    by_circuit: HashMap<u32, Instant>,
-    by_age: BTreeSet<(Instant, u32)>,
+    /// The number of each circuit's CREATE, in the order of sending.
+    by_circuit: HashMap<u32, u64>,
+    by_age: BTreeMap<u64, Instant>,
+    last_number: u64,
 }
 
 impl UnansweredCreates {
     fn insert(&mut self, circuit: u32, now: Instant) {
         self.remove(circuit);
-        self.by_circuit.insert(circuit, now);
-        self.by_age.insert((now, circuit));
+        self.last_number += 1;
+        self.by_circuit.insert(circuit, self.last_number);
+        self.by_age.insert(self.last_number, now);
+    }
+
+    /// Whether the circuit's CREATE was sent before all others.
+    fn is_oldest(&self, circuit: u32) -> bool {
+        self.by_circuit.get(&circuit).is_some_and(|own| self.by_age.keys().next() == Some(own))
     }
 
     /// Removes a circuit, and returns whether it was present.
@@ -55,7 +63,7 @@ impl UnansweredCreates {
 
     /// Removes a circuit, and returns when its CREATE was sent.
     fn take(&mut self, circuit: u32) -> Option<Instant> {
-        self.by_circuit.remove(&circuit).filter(|at| self.by_age.remove(&(*at, circuit)))
+        self.by_age.remove(&self.by_circuit.remove(&circuit)?)
     }
 }
 
@@ -130,9 +138,14 @@ impl FirstHopObserver {
                 self.first_hop.created_at = Some(time::cached_now());
                 self.first_hop.refused_in_a_row = 0;
             }
-            DESTROY if self.unanswered.remove(circuit) => {
+            DESTROY => {
+                let is_oldest = self.unanswered.is_oldest(circuit);
+                if !self.unanswered.remove(circuit) {
+                    return;
+                }
                 self.first_hop.refused_at = Some(time::cached_now());
-                self.first_hop.refused_in_a_row = self.first_hop.refused_in_a_row.saturating_add(1);
+                self.first_hop.refused_in_a_row =
+                    self.first_hop.refused_in_a_row.saturating_add(is_oldest.into());
             }
             CREATED_FAST if self.unanswered.remove(circuit) => {}
             _ => return,
@@ -185,7 +198,7 @@ impl FirstHopObserver {
         if self.first_hop.is_late(now) {
             self.first_hop.late_at = Some(now);
         }
-        self.first_hop.asked_at = self.unanswered.by_age.first().map(|(at, _)| *at);
+        self.first_hop.asked_at = self.unanswered.by_age.values().next().copied();
         if let Some(record) = &self.record {
             record.set_first_hop(self.first_hop);
         }
@@ -269,6 +282,17 @@ pub(crate) mod tests {
         assert!(refused.refused_at.is_some() && refused.asked_at.is_none());
         assert_eq!(refused.refused_in_a_row, 1);
         assert_eq!(exchange(&[cell(5, CREATE2)], &[cell(5, CREATED2)]).refused_in_a_row, 0);
+    }
+
+    #[test]
+    fn a_refusal_that_overtakes_an_accepted_create_is_not_in_a_row() {
+        let in_a_row = |refused: &[u32]| {
+            let mut link = FirstHopObserver::new(None);
+            (1..=5).rev().for_each(|id| link.sent(LinkCell::new(&cell(id, CREATE2))));
+            refused.iter().for_each(|id| link.received(LinkCell::new(&cell(*id, DESTROY))));
+            link.first_hop.refused_in_a_row
+        };
+        assert_eq!([&[5, 4, 3, 2][..], &[5, 3, 2, 1], &[4, 3, 2, 1]].map(in_a_row), [4, 1, 0]);
     }
 
     #[test]

@@ -31,7 +31,8 @@ pub struct FirstHop {
     pub created_at: Option<Instant>,
     /// When the relay last answered a CREATE with DESTROY.
     pub refused_at: Option<Instant>,
-    /// How many CREATEs the relay has refused since it last created a circuit.
+    /// How many CREATEs the relay has refused since it last created a circuit. A refusal does not
+    /// count while an earlier CREATE is unanswered: a relay refuses at once, so it has queued that.
     pub refused_in_a_row: u32,
     /// When bytes last came from the relay, exact to a second.
     pub heard_at: Option<Instant>,

@@ -54,7 +54,7 @@ pub(crate) const HANDOVER_REPEAT_MS_MAX: u64 = 3_000;
 
 /// Longest time that a new process waits before it opens its first link. Guards limit the rate of
 /// new circuits from one address, and the wait lets that allowance refill.
-pub(crate) const HANDOVER_REST_MS_MAX: u64 = 15_000;
+pub(crate) const HANDOVER_REST_MS_MAX: u64 = 25_000;
 
 /// A new process that has no introduction point after this time cannot serve, and ends. Each of its
 /// three or more points has then had several attempts.
@@ -108,9 +108,9 @@ const _: () = assert!(
 );
 // Both processes leave a reserve of a guard's allowance unused: `GUARD_CREATES_RESERVE` circuits.
 // `HANDOVER_REST_MS_MAX` is long enough for that reserve to refill from zero, even while the old
-// process builds one circuit every `SHARE_PAUSE_MS_OLD`.
+// process builds circuits with its share, and the consensus allows only one circuit a second.
 const _: () = assert!(
-    GUARD_CREATES_RESERVE * 1_000 * SHARE_PAUSE_MS_OLD
+    GUARD_CREATES_RESERVE * 1_000 * SHARE_PAUSE_MS_OLD * GUARD_CREATES_PER_SECOND
         <= HANDOVER_REST_MS_MAX * (GUARD_CREATES_PER_SECOND * SHARE_PAUSE_MS_OLD - 1_000)
 );
 

@@ -46,6 +46,7 @@ use self::cache::{Cache, CacheKind};
 use self::completed_directory::CompletedDirectory;
 use self::guard_blame::GuardBlame;
 use crate::config::report;
+use crate::create_limit::CreateLimit;
 use crate::error::{StackError, cannot};
 use crate::guards::GuardSupervisor;
 use crate::limits;
@@ -74,6 +75,8 @@ pub(crate) struct Directory {
     pub(crate) blame: Arc<GuardBlame>,
     /// The limits of relays' queues. Written with each consensus, and read by the data cores.
     pub(crate) relay_queues: Arc<RwLock<RelayQueues>>,
+    /// The guards' limit on new circuits. Written with each consensus, and read by all stacks.
+    create_limit: Arc<RwLock<CreateLimit>>,
     /// Announces changes of the directory.
     events: broadcast::Sender<DirEvent>,
 }
@@ -90,6 +93,7 @@ impl Directory {
         state: StateFiles,
     ) -> Result<Arc<Directory>, StackError> {
         let stored = state.load(GUARDS).ok().flatten().unwrap_or_default();
+        let create_limit = Arc::clone(&guards.health.create_limit);
         let blame = Arc::new(GuardBlame::new(guards, config.tolerance.clone(), &stored));
         let permanent_cache = Arc::new(Cache::permanent(config));
         if state.holds_own_lock() {
@@ -111,6 +115,7 @@ impl Directory {
             circmgr,
             blame,
             relay_queues: Arc::default(),
+            create_limit,
             events: broadcast::Sender::new(limits::DIRECTORY_EVENTS_MAX),
         });
         runtime::spawn(forward_events(Arc::downgrade(&directory), directory.watch_manager()));
@@ -300,14 +305,22 @@ impl Directory {
         true
     }
 
-    /// Reads the limits of relays' queues from the cached consensus, because arti drops parameters
+    /// Reads the limits that relays apply from the cached consensus, because arti drops parameters
     /// that it does not know. Returns `false`, and keeps the limits, if the cache cannot be read.
-    fn update_relay_queues(&self) -> bool {
+    fn update_relay_limits(&self) -> bool {
         let params = database::consensus_params(&self.cache().config.cache_dir).ok();
         let Some(params) = params.and_then(|params| params.parse().ok()) else { return false };
         let queues = RelayQueues::from_params(&params);
         if std::mem::replace(&mut *self.relay_queues.write(), queues) != queues {
             tracing::debug!(?queues, "the consensus changes the cap on cells in flight");
+        }
+        let limit = CreateLimit::from_params(&params);
+        if std::mem::replace(&mut *self.create_limit.write(), limit) != limit {
+            tracing::info!(
+                per_second = limit.per_second(),
+                burst = limit.burst(),
+                "the consensus changes the guards' limit on new circuits"
+            );
         }
         true
     }
@@ -389,7 +402,7 @@ async fn forward_events(directory: Weak<Directory>, mut managers: watch::Receive
     // Whether the cache was updated since the directory or the manager last changed.
     let mut is_cache_updated = false;
     // Whether the limits of relays' queues are still those of an earlier consensus.
-    let mut has_old_queues = false;
+    let mut has_old_limits = false;
     // The date of the boot by the guard time, when the vanguards' manager was last woken for it.
     let mut guard_booted_at = SystemTime::UNIX_EPOCH;
     loop {
@@ -418,8 +431,8 @@ async fn forward_events(directory: Weak<Directory>, mut managers: watch::Receive
             other => other,
         };
         is_announced = is_timely && (is_announced || matches!(event, Some(DirEvent::NewConsensus)));
-        if has_old_queues || matches!(event, Some(DirEvent::NewConsensus)) {
-            has_old_queues = !directory.update_relay_queues();
+        if has_old_limits || matches!(event, Some(DirEvent::NewConsensus)) {
+            has_old_limits = !directory.update_relay_limits();
         }
         // That manager sleeps until the next expiry, which a jump of the guard time brings nearer.
         let booted_at = trusted_time::guard_time() - clock::boot_time();

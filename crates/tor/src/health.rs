@@ -5,6 +5,7 @@
 //! | module | input | result |
 //! |---|---|---|
 //! | `guards` | refusals, silence and second links | verdicts on guards; a rate for new circuits |
+//! | `queues` | waits of CREATEs and extensions | whether a link is congested; excused waits |
 //! | `hops` | failed hops and build times | verdicts on guards and vanguards |
 //! | `build_timeout` | build times | the slow circuits to give up |
 //!
@@ -18,18 +19,21 @@
 //! * A hop that a client has chosen is never judged.
 //! * At most one vanguard of each layer counts as slow, however long its answers take.
 //! * No verdict closes a link.
-//! * The time of a build counts against no relay if our link to the guard was congested.
+//! * The time of a build counts against no relay if our link to the guard was congested. A
+//!   flood of handshakes at the guard excuses only the wait for the guard itself.
 //!
 //! Except for [`StackHealth`], nothing here does I/O or reads a clock.
 
 mod build_timeout;
 mod guards;
 mod hops;
+mod queues;
 mod record;
 mod shared;
 #[cfg(test)]
 mod tests;
 mod verdict;
 
+pub(crate) use self::queues::FirstWaits;
 pub(crate) use self::shared::StackHealth;
 pub(crate) use self::verdict::{HopPosition, RelayVerdict, Verdicts};

@@ -14,6 +14,7 @@ pub mod attempts;
 pub mod circuits;
 mod classes;
 pub mod config;
+mod create_limit;
 mod direct;
 mod directory;
 pub mod engine;
@@ -39,6 +40,7 @@ pub mod virtual_hop;
 pub mod window_cap;
 
 pub use self::config::{ArtiSettings, ArtiSettingsError, NativeCircuits};
+pub use self::create_limit::CreateLimit;
 pub use self::error::StackError;
 pub use self::partition::GuardPlan;
 pub use self::quota::QueueQuota;

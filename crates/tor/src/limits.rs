@@ -144,15 +144,18 @@ pub(crate) const UPLOADS_YIELDING_TO_CLIENTS_MAX: usize = 64;
 /// The most rendezvous requests that may wait for a turn; at the limit the oldest is dropped.
 pub(crate) const RENDEZVOUS_TURNS_MAX: usize = 40;
 
-/// Circuits per second that a guard accepts from an IP address that has two or more links to it.
-/// This is `DoSCircuitCreationRate` of the public network; it is a constant because arti does not
-/// expose the consensus's value.
+/// Circuits per second that a guard accepts from an IP address that has two or more links to it, if
+/// the consensus does not say. This is `DoSCircuitCreationRate` of the public network. The pauses
+/// of shares and rations are those for this rate, and [`crate::CreateLimit`] scales them.
 pub const GUARD_CREATES_PER_SECOND: u64 = 2;
 
-/// Circuits that a guard accepts in a burst (`DoSCircuitCreationBurst` of the public network).
+/// The same for a burst (`DoSCircuitCreationBurst`).
 pub const GUARD_CREATES_BURST: u64 = 60;
 
-/// The part of [`GUARD_CREATES_BURST`] that two processes with the same guards leave unused. It
+/// A higher rate or burst in the consensus counts as this.
+pub const GUARD_CREATES_MAX: u64 = 10_000;
+
+/// The part of a guard's burst that two processes with the same guards leave unused. It
 /// covers circuits that were already being built, and circuits that arti builds on its own.
 pub const GUARD_CREATES_RESERVE: u64 = 10;
 
@@ -248,10 +251,17 @@ pub(crate) const STATE_REFRESH_SECONDS: u64 = 10;
 
 /// A guard is passed over once it has refused this many circuits in a row. One refusal is not
 /// enough, because a busy relay refuses a circuit now and then.
-pub(crate) const REFUSED_MAX: usize = 3;
+pub(crate) const REFUSED_MAX: u32 = 3;
 
-/// Initial pause between two circuits once a guard refuses circuits: the rate that the public
-/// network's guards allow (`DoSCircuitCreationRate=2`).
+/// A guard counts as refusing all circuits, as its DoS defence does, after this many refusals in a
+/// row. The defence has marked the address by the first of them, so the others cost little.
+pub(crate) const REFUSED_ALL_MIN: u32 = 24;
+
+/// The same holds once it has been passed over for this long, which is the time of five trials.
+pub(crate) const REFUSED_ALL_MS: u64 = 8_000;
+
+/// Initial pause between two circuits once a guard refuses circuits. Within a second it grows
+/// to the pause of the lowest `DoSCircuitCreationRate`.
 pub(crate) const REFUSED_PAUSE_MS_MIN: u64 = 500;
 
 /// The longest pause between two circuits, reached after many refusals.

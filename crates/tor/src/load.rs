@@ -102,6 +102,8 @@ impl Load {
     pub(crate) fn new(health: Arc<StackHealth>, share: Option<GuardShare>) -> Load {
         let now = clock::now();
         let mut turns = Turns::default();
+        let create_limit = *health.create_limit.read();
+        turns.set_create_limit(create_limit, now);
         turns.set_share(share, now);
         Load {
             health,
@@ -109,7 +111,7 @@ impl Load {
             turns: Mutex::new(turns),
             upload_spacing: tokio::sync::Mutex::default(),
             poll_spacing: tokio::sync::Mutex::default(),
-            allowance: Mutex::new(GuardAllowance::new(now)),
+            allowance: Mutex::new(GuardAllowance::new(create_limit, now)),
             refused_total: AtomicU64::new(0),
         }
     }
@@ -121,6 +123,7 @@ impl Load {
         let mut turns = self.turns.lock();
         if has_pace || turns.is_rate_limited() {
             // Read again under the lock, so that no core applies an older limit after a newer one.
+            turns.set_create_limit(*self.health.create_limit.read(), clock::now());
             turns.set_guard_pace(self.health.pace(), clock::now());
         }
         turns
@@ -309,7 +312,7 @@ impl Load {
     /// `started` is the total number of circuits started on our links so far.
     pub(crate) fn update_allowance(&self, started: u64) -> u64 {
         let mut allowance = self.allowance.lock();
-        allowance.update(started, clock::now());
+        allowance.update(started, *self.health.create_limit.read(), clock::now());
         allowance.circuits_left()
     }
 
@@ -358,7 +361,7 @@ mod tests {
     use crate::limits;
 
     fn new_load() -> Load {
-        Load::new(Arc::new(StackHealth::new(0, 2, true)), None)
+        Load::new(Arc::new(StackHealth::new(0, 2, true, Arc::default())), None)
     }
 
     #[test]

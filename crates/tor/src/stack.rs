@@ -45,6 +45,7 @@ use self::locked_cache::LockedCacheDownload;
 use self::managers::{Managers, open_state, read_kept_guards};
 use crate::advance_builds::AdvanceBuilds;
 use crate::config::{ArtiSettings, report};
+use crate::create_limit::CreateLimit;
 use crate::directory::Directory;
 use crate::engine::{CoreEngine, PathPlanner, StackPaths};
 pub use crate::error::StackError;
@@ -118,7 +119,8 @@ impl TorStack {
         let queue_quota = QueueQuota::new(settings).map_err(cannot("account for memory"))?;
         // An earlier stack of this process keeps the lock on its files until its last write.
         blocking::wait_for_disk();
-        let managers = Managers::new(settings, open_state(settings, plan, 0)?, 0, &queue_quota)?;
+        let state = open_state(settings, plan, 0)?;
+        let managers = Managers::new(settings, state, 0, &queue_quota, Arc::default())?;
         let guards = Arc::clone(&managers.guards);
         let circmgr = Arc::clone(&managers.circmgr);
         let fetcher = Directory::new(directory, circmgr, guards, managers.state.clone())?;
@@ -161,7 +163,8 @@ impl TorStack {
         let opened = blocking::on_disk(move || open_state(&copy, plan, number)).await;
         let opened = opened.map_err(cannot("start the thread for the disk"))?;
         let state = opened.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
-        let managers = Managers::new(settings, state, number, &first.queue_quota)?;
+        let create_limit = Arc::clone(&first.managers.guards.health.create_limit);
+        let managers = Managers::new(settings, state, number, &first.queue_quota, create_limit)?;
         let directory = first.directory();
         let quota = first.queue_quota.clone();
         let mut stack =
@@ -330,6 +333,11 @@ impl TorStack {
     /// Whether an introduction point or an upload is waiting for the rate limit on circuits.
     pub fn is_behind(&self) -> bool {
         self.load.has_waiting_point_or_upload()
+    }
+
+    /// Returns the guards' limit on new circuits in the current consensus.
+    pub fn create_limit(&self) -> CreateLimit {
+        *self.managers.guards.health.create_limit.read()
     }
 
     /// Returns an estimate of how many circuits a guard would still accept in a burst. A guard

@@ -24,6 +24,7 @@ use std::time::{Duration, Instant};
 use rustbalance_types::token_bucket::{TokenBucket, TokenRate};
 use tokio::sync::oneshot;
 
+use crate::create_limit::CreateLimit;
 use crate::limits;
 
 /// The purpose of a circuit, in order of priority.
@@ -76,8 +77,8 @@ pub enum GuardShare {
 
 impl GuardShare {
     /// Returns the pause between two circuits.
-    fn pause(self) -> Duration {
-        Duration::from_millis(match self {
+    pub fn pause(self, limit: CreateLimit) -> Duration {
+        limit.scale_pause(match self {
             GuardShare::Old(_) => limits::SHARE_PAUSE_MS_OLD,
             GuardShare::New(_) => limits::SHARE_PAUSE_MS_NEW,
             GuardShare::Serving => limits::SHARE_PAUSE_MS_SERVING,
@@ -111,7 +112,9 @@ pub(crate) struct Turns {
     /// Slows requests down while every guard refuses circuits, is silent, or is rationed.
     guard_limit: Option<TokenBucket>,
     /// Slows requests down while another process has links to our guards.
-    share_limit: Option<TokenBucket>,
+    share_limit: Option<(GuardShare, TokenBucket)>,
+    /// The guards' limit, of which the share is a part.
+    create_limit: CreateLimit,
     /// The waiting requests, by [`Purpose`].
     waiting: [VecDeque<TurnRequest>; 4],
     /// The number of turns given to other purposes since a poll last had one.
@@ -219,13 +222,14 @@ impl Turns {
 
     /// Returns the earliest time of the next turn.
     pub(crate) fn next_turn_at(&self, now: Instant) -> Instant {
-        let limits = self.guard_limit.iter().chain(&self.share_limit);
+        let limits = self.guard_limit.iter().chain(self.share_limit.iter().map(|(_, limit)| limit));
         limits.map(|limit| limit.next_token_at(now)).fold(now, Instant::max)
     }
 
     /// Record that a turn has been granted, which delays the next one.
     fn note_turn(&mut self, now: Instant) {
-        for limit in self.guard_limit.iter_mut().chain(&mut self.share_limit) {
+        let share_limit = self.share_limit.iter_mut().map(|(_, limit)| limit);
+        for limit in self.guard_limit.iter_mut().chain(share_limit) {
             limit.take(now);
         }
     }
@@ -244,17 +248,30 @@ impl Turns {
         self.grant_due_turns(now);
     }
 
+    /// Sets the guards' limit. A share keeps its tokens, and gains further ones at the new rate.
+    pub(crate) fn set_create_limit(&mut self, create_limit: CreateLimit, now: Instant) {
+        if std::mem::replace(&mut self.create_limit, create_limit) != create_limit
+            && let Some((share, limit)) = &mut self.share_limit
+        {
+            limit.set_interval(share.pause(create_limit), now);
+        }
+    }
+
     /// Set this process's share of the guards' rate limit; `None` gives it the whole limit.
     pub(crate) fn set_share(&mut self, share: Option<GuardShare>, now: Instant) {
-        self.share_limit = share.map(|share| match (self.share_limit.take(), share) {
-            (Some(mut limit), GuardShare::Serving | GuardShare::Leaving) => {
-                limit.set_interval(share.pause(), now);
-                limit
-            }
-            (_, GuardShare::Old(burst) | GuardShare::New(burst)) => {
-                TokenBucket::new(TokenRate { burst, interval: share.pause() }, now)
-            }
-            (None, _) => TokenBucket::new(TokenRate { burst: 0, interval: share.pause() }, now),
+        self.share_limit = share.map(|share| {
+            let interval = share.pause(self.create_limit);
+            let limit = match (self.share_limit.take(), share) {
+                (Some((_, mut limit)), GuardShare::Serving | GuardShare::Leaving) => {
+                    limit.set_interval(interval, now);
+                    limit
+                }
+                (_, GuardShare::Old(burst) | GuardShare::New(burst)) => {
+                    TokenBucket::new(TokenRate { burst, interval }, now)
+                }
+                (None, _) => TokenBucket::new(TokenRate { burst: 0, interval }, now),
+            };
+            (share, limit)
         });
         self.grant_due_turns(now);
     }
@@ -272,21 +289,18 @@ pub(crate) struct GuardAllowance {
     started: u64,
 }
 
-/// A guard's full burst, in thousandths of a circuit.
-const ALLOWANCE_MILLI: u64 = limits::GUARD_CREATES_BURST * 1_000;
-
 impl GuardAllowance {
-    pub(crate) fn new(now: Instant) -> GuardAllowance {
-        GuardAllowance { remaining_milli: ALLOWANCE_MILLI, updated_at: now, started: 0 }
+    pub(crate) fn new(limit: CreateLimit, now: Instant) -> GuardAllowance {
+        GuardAllowance { remaining_milli: limit.burst() * 1_000, updated_at: now, started: 0 }
     }
 
     /// Update the estimate. `started` is the total number of circuits started until `now`.
-    pub(crate) fn update(&mut self, started: u64, now: Instant) {
+    pub(crate) fn update(&mut self, started: u64, limit: CreateLimit, now: Instant) {
         let elapsed = now.saturating_duration_since(self.updated_at).as_millis();
         let elapsed = u64::try_from(elapsed).unwrap_or(u64::MAX);
-        let regained = elapsed.saturating_mul(limits::GUARD_CREATES_PER_SECOND);
+        let regained = elapsed.saturating_mul(limit.per_second());
         let spent = started.saturating_sub(self.started).saturating_mul(1_000);
-        let remaining = self.remaining_milli.saturating_add(regained).min(ALLOWANCE_MILLI);
+        let remaining = self.remaining_milli.saturating_add(regained).min(limit.burst() * 1_000);
         self.remaining_milli = remaining.saturating_sub(spent);
         self.updated_at = now;
         self.started = started;

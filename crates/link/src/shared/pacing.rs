@@ -7,7 +7,8 @@
 //!
 //! The signal is the round trip of a CREATE, which ends at the relay: a client cannot lengthen it
 //! by answering late. Its part above the link's shortest one, and above the wait in our own socket,
-//! is the *relay's delay*.
+//! is the *relay's delay*. A flood of handshakes at the relay lengthens it too, and no lower rate
+//! helps then. So the rate has a floor, and a limit that stays near the floor ends.
 //!
 //! ```text
 //!               overloaded and congested, with a long delay

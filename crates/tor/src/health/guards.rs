@@ -1,17 +1,15 @@
 //! Judges guards by the state of their links, for [`super::StackHealth`]. A guard can be in three
 //! kinds of trouble:
 //!
-//! * It *refuses* circuits. A guard's defence against denial of service refuses every CREATE, while
-//!   a guard that is only overloaded refuses some. So only several refusals in a row count, and one
-//!   created circuit ends the verdict.
+//! * It *refuses* circuits. A guard that is overloaded refuses some, and after a few in a row it is
+//!   passed over. Its defence against denial of service refuses all, and only that slows our
+//!   circuits down. One created circuit ends the verdict.
 //! * It is *silent*: it sends nothing after a CREATE, or no link to it opens.
 //! * It may count a half-open link from us beside the open one, and then limits our rate of
 //!   circuits. We keep below that rate with a token bucket, the guard's *ration*.
 //!
 //! A congested link is no trouble of its guard, because our own uplink may be the cause. New
-//! clients pass that guard over while another guard has room. The queue may also be in the guard's
-//! receive buffer, where our engines do not see it. So a busy link counts as congested too when a
-//! CREATE is not answered within a second. Unlike a SENDME, no client can delay that answer.
+//! clients pass that guard over while another guard has room. [`super::queues`] finds that out.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -21,7 +19,9 @@ use rustbalance_link::half_open::SecondLink;
 use rustbalance_types::token_bucket::{TokenBucket, TokenRate};
 use tor_llcrypto::pk::ed25519::Ed25519Identity;
 
-use super::verdict::{RelayFinding, RelayVerdict, back_off};
+use super::queues::GuardQueues;
+use super::verdict::{RelayFinding, RelayVerdict, back_off, has_passed};
+use crate::create_limit::CreateLimit;
 use crate::limits::{self, health};
 
 /// An open link that may lead to a guard.
@@ -47,13 +47,7 @@ struct GuardRecord {
     next_trial_at: Instant,
     /// While the guard may count two links: its ration, and when the ration ends.
     ration: Option<(TokenBucket, Instant)>,
-    is_congested: bool,
-    /// When the link was last found to be congested.
-    congested_at: Option<Instant>,
-    /// The link's sent bytes when it last counted as busy, and that time.
-    busy: Option<(u64, Instant)>,
-    /// A late answer to a CREATE makes the link congested until this time.
-    delayed_until: Option<Instant>,
+    queues: GuardQueues,
 }
 
 /// The records of the guards that have a link, and of the silent guards without one.
@@ -62,11 +56,8 @@ pub(super) struct GuardRecords {
     records: BTreeMap<Ed25519Identity, GuardRecord>,
     /// The guards among which the planner of paths last drew. Empty if arti chooses the guards.
     drawn_from: Vec<Ed25519Identity>,
-}
-
-/// Whether at least `ms` milliseconds lie between `since` and `now`.
-fn has_passed(ms: u64, since: Instant, now: Instant) -> bool {
-    since + Duration::from_millis(ms) <= now
+    /// The limit below which new rations stay.
+    pub(super) create_limit: CreateLimit,
 }
 
 impl GuardRecord {
@@ -77,21 +68,20 @@ impl GuardRecord {
             since: now,
             next_trial_at: now,
             ration: None,
-            is_congested: false,
-            congested_at: None,
-            busy: None,
-            delayed_until: None,
+            queues: GuardQueues::default(),
         }
     }
 
     /// Updates the verdict and the ration from the state of the guard's link.
-    fn note_link(&mut self, link: GuardLink, now: Instant) {
+    fn note_link(&mut self, link: GuardLink, limit: CreateLimit, now: Instant) {
         let GuardLink { hop, second_link, .. } = link;
-        self.note_congestion(link, now);
+        self.queues.note_link(link, now);
         let is_recent = |at| !has_passed(1000 * limits::REFUSED_SLOW_SECONDS, at, now);
-        let verdict = if hop.silent_since.is_some_and(|at| has_passed(health::SILENT_MS, at, now)) {
+        let answer_expected_at = hop.silent_since.map(|at| at + self.queues.handshake_wait());
+        let verdict = if answer_expected_at.is_some_and(|at| has_passed(health::SILENT_MS, at, now))
+        {
             RelayVerdict::Silent
-        } else if hop.refused_in_a_row as usize >= limits::REFUSED_MAX
+        } else if hop.refused_in_a_row >= limits::REFUSED_MAX
             && hop.refused_at.is_some_and(is_recent)
         {
             RelayVerdict::Refusing
@@ -105,34 +95,17 @@ impl GuardRecord {
         }
         // An existing ration keeps its tokens for as long as the guard may count two links.
         self.ration = second_link.filter(|link| now < link.until).map(|link| {
-            self.ration.take().unwrap_or_else(|| (ration(link.unused_since, now), link.until))
+            self.ration
+                .take()
+                .unwrap_or_else(|| (ration(limit, link.unused_since, now), link.until))
         });
     }
 
-    fn note_congestion(&mut self, link: GuardLink, now: Instant) {
-        let GuardLink { hop, sent_bytes, .. } = link;
-        if self.busy.map_or(0, |(bytes, _)| bytes).abs_diff(sent_bytes) >= health::BUSY_BYTES {
-            self.busy = Some((sent_bytes, now));
-        }
-        if let Some(asked_at) = hop.asked_at {
-            self.note_create_wait(asked_at, now);
-        }
-        self.is_congested = link.is_congested || Some(now) < self.delayed_until;
-        if self.is_congested {
-            self.congested_at = Some(now);
-        }
-    }
-
-    /// Records that a CREATE has had no answer from `asked_at` until now.
-    fn note_create_wait(&mut self, asked_at: Instant, now: Instant) {
-        let is_busy = self.busy.is_some_and(|(_, at)| !has_passed(health::BUSY_MS, at, now));
-        if is_busy && has_passed(health::QUEUED_CREATE_MS, asked_at, now) {
-            // No CREATE follows while the guard is passed over, so the time has to cover the queue.
-            let delay = (now - asked_at).min(Duration::from_millis(health::HOP_MS_MAX));
-            let hold = delay * health::QUEUED_CREATE_HOLD_FACTOR;
-            self.delayed_until = self.delayed_until.max(Some(now + hold));
-            self.congested_at = Some(now);
-        }
+    /// Whether the guard has refused too many circuits, or for too long, to be merely overloaded.
+    fn refuses_all(&self, now: Instant) -> bool {
+        let are_many = self.link.is_some_and(|hop| hop.refused_in_a_row >= limits::REFUSED_ALL_MIN);
+        self.verdict == RelayVerdict::Refusing
+            && (are_many || has_passed(limits::REFUSED_ALL_MS, self.since, now))
     }
 
     /// Returns the pause between two circuits, which grows while the verdict holds.
@@ -160,22 +133,20 @@ impl GuardRecord {
         self.ration.is_some() || (hop.is_guard && (is_in_trouble || has_recent_circuit))
     }
 
-    /// Returns the rate of circuits for a guard that refuses them, or that stays silent.
+    /// Returns the rate of circuits for a guard that refuses them all, or that stays silent.
     fn trouble_pace(&self, now: Instant) -> Option<TokenRate> {
-        let is_slowed = self.verdict == RelayVerdict::Refusing
-            || (self.verdict == RelayVerdict::Silent && self.is_lasting(now));
+        let is_slowed =
+            self.refuses_all(now) || (self.verdict == RelayVerdict::Silent && self.is_lasting(now));
         is_slowed.then(|| TokenRate { burst: 1, interval: self.refusal_pause(now) })
     }
 }
 
 /// Returns a new ration. The guard limits our circuits with a token bucket of its own. The ration's
 /// burst is the number of tokens that this bucket has gained since `unused_since`, minus a reserve.
-fn ration(unused_since: Instant, now: Instant) -> TokenBucket {
-    let regained =
-        limits::GUARD_CREATES_PER_SECOND * now.saturating_duration_since(unused_since).as_secs();
-    let burst = regained.min(limits::GUARD_CREATES_BURST);
-    let burst = burst.saturating_sub(limits::GUARD_CREATES_RESERVE);
-    let interval = Duration::from_millis(health::RATION_PAUSE_MS);
+fn ration(limit: CreateLimit, unused_since: Instant, now: Instant) -> TokenBucket {
+    let regained = limit.per_second() * now.saturating_duration_since(unused_since).as_secs();
+    let burst = regained.min(limit.burst()).saturating_sub(limits::GUARD_CREATES_RESERVE);
+    let interval = limit.scale_pause(health::RATION_PAUSE_MS);
     TokenBucket::new(TokenRate { burst, interval }, now)
 }
 
@@ -185,12 +156,13 @@ impl GuardRecords {
         let had_link = self.link_count() > 0;
         for record in self.records.values_mut() {
             record.link = None;
-            record.is_congested = false;
+            record.queues.note_no_link();
         }
         for link in links {
             let Some(relay) = link.hop.relay else { continue };
             let new = || GuardRecord::new(RelayVerdict::Good, now);
-            self.records.entry(relay.into()).or_insert_with(new).note_link(*link, now);
+            let record = self.records.entry(relay.into()).or_insert_with(new);
+            record.note_link(*link, self.create_limit, now);
         }
         // If no guard had a link, our own network was probably down. When the first link opens
         // again, the silent guards are therefore forgotten.
@@ -272,40 +244,37 @@ impl GuardRecords {
             let finding =
                 |verdict, is_lasting| RelayFinding { position: (0, *guard), verdict, is_lasting };
             let is_lasting = record.verdict == RelayVerdict::Silent && record.is_lasting(now);
-            let trouble =
-                (record.verdict != RelayVerdict::Good).then(|| finding(record.verdict, is_lasting));
+            let verdict =
+                if record.refuses_all(now) { RelayVerdict::RefusingAll } else { record.verdict };
+            let trouble = (verdict != RelayVerdict::Good).then(|| finding(verdict, is_lasting));
             let ration =
                 (!record.has_allowance(now)).then(|| finding(RelayVerdict::Rationed, false));
             trouble.into_iter().chain(ration)
         })
     }
 
-    /// Records that `guard` has just answered a CREATE that was sent at `asked_at`.
-    pub(super) fn note_created(
-        &mut self,
-        guard: &Ed25519Identity,
-        asked_at: Instant,
-        now: Instant,
-    ) {
-        if let Some(record) = self.records.get_mut(guard) {
-            record.note_create_wait(asked_at, now);
-        }
+    pub(super) fn queues(&self, guard: &Ed25519Identity) -> Option<&GuardQueues> {
+        self.records.get(guard).map(|record| &record.queues)
     }
 
-    /// Whether the link to `guard` was congested at any time from `since` on.
-    pub(super) fn was_congested(&self, guard: &Ed25519Identity, since: Instant) -> bool {
-        let record = self.records.get(guard);
-        record.is_some_and(|record| record.is_congested || record.congested_at >= Some(since))
+    pub(super) fn queues_mut(&mut self, guard: &Ed25519Identity) -> Option<&mut GuardQueues> {
+        self.records.get_mut(guard).map(|record| &mut record.queues)
+    }
+
+    /// Returns the longest time for which a CREATE has recently waited at a guard in use.
+    pub(super) fn handshake_wait(&self) -> Duration {
+        let in_use = self.drawn_from.iter().filter_map(|guard| self.queues(guard));
+        in_use.map(GuardQueues::handshake_wait).max().unwrap_or_default()
     }
 
     /// Whether the link to any guard is congested.
     pub(super) fn is_any_congested(&self) -> bool {
-        self.records.values().any(|record| record.is_congested)
+        self.records.values().any(|record| record.queues.is_congested())
     }
 
     /// Returns the guards among which the planner draws, each with whether its link is congested.
     pub(super) fn drawn(&self) -> impl Iterator<Item = (Ed25519Identity, bool)> + Clone {
-        let is_congested = |guard| self.records.get(guard).is_some_and(|of| of.is_congested);
+        let is_congested = |guard| self.queues(guard).is_some_and(GuardQueues::is_congested);
         self.drawn_from.iter().map(move |guard| (*guard, is_congested(guard)))
     }
 
@@ -338,9 +307,10 @@ impl GuardRecords {
     pub(super) fn are_refusing(&self, now: Instant) -> bool {
         let mut in_use = self.in_use(now);
         !self.has_undialled_guard()
-            && in_use.clone().all(|record| record.verdict != RelayVerdict::Good)
             && in_use
-                .any(|record| record.verdict == RelayVerdict::Refusing && record.is_lasting(now))
+                .clone()
+                .all(|record| record.verdict == RelayVerdict::Silent || record.refuses_all(now))
+            && in_use.any(|record| record.refuses_all(now) && record.is_lasting(now))
     }
 
     /// Whether a guard is silent, and no other has created a circuit since. An open link proves

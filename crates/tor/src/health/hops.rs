@@ -5,7 +5,7 @@
 //!   because either may be the cause. A relay's count is reset when it extends a circuit.
 //! * A build is *slow* if it takes 1.5 times the *usual time*: the median of the builds through its
 //!   guard. A slow build counts against its vanguards. A build that is not slow resets their
-//!   counts.
+//!   counts. The wait in the guard's queue of handshakes is no part of a build's time.
 //! * An answer that takes too long counts as a failure. If it still comes, a vanguard that was
 //!   judged to fail is known to *delay*. Its further delays count as slow builds, so an attacker
 //!   who delays several vanguards has only one of them passed over.

@@ -74,8 +74,13 @@ impl RelayHealth {
         congested.map(|(guard, _)| guard).collect()
     }
 
-    /// Returns the time after which a build is late.
+    /// Returns the time after which a build is late, or the answer to its CREATE.
     pub(super) fn late_after(&self, now: Instant) -> Duration {
+        self.extension_late_after(now).max(self.hops.late_after() + self.guards.handshake_wait())
+    }
+
+    /// Returns the time after which the answer to an EXTEND is late.
+    pub(super) fn extension_late_after(&self, now: Instant) -> Duration {
         let has_no_room = self.guards.is_any_congested() && self.passed_over(now).is_empty();
         let congested_ms = if has_no_room { CONGESTED_LATE_MS } else { 0 };
         self.hops.late_after().max(Duration::from_millis(congested_ms))

@@ -1,19 +1,22 @@
 //! [`StackHealth`]: the verdicts on one stack's relays behind a lock, so that all cores share them.
 //! This is the only part of `health` that reads the clock and the state of the links.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use rustbalance_link::open_links;
 use rustbalance_runtime::time;
-use rustbalance_types::sync::Mutex;
+use rustbalance_types::sync::{Mutex, RwLock};
 use rustbalance_types::token_bucket::TokenRate;
 use tokio::sync::watch;
 use tor_llcrypto::pk::ed25519::Ed25519Identity;
 
 use super::guards::GuardLink;
+use super::queues::FirstWaits;
 use super::record::RelayHealth;
 use super::verdict::{HopPosition, Verdicts};
+use crate::create_limit::CreateLimit;
 use crate::limits::health as limits;
 
 /// The health of one stack's guards and vanguards. Every core reads and writes it.
@@ -22,6 +25,8 @@ pub(crate) struct StackHealth {
     stack: u16,
     /// Whether the guard of a circuit is our choice, and not arti's.
     chooses_guards: bool,
+    /// The guards' limit on new circuits. The directory writes it, for all stacks.
+    pub(crate) create_limit: Arc<RwLock<CreateLimit>>,
     state: Mutex<HealthState>,
     /// The verdicts that harm circuits, and the number of links, at the last poll.
     summary: watch::Sender<(Verdicts, usize)>,
@@ -36,13 +41,19 @@ struct HealthState {
 }
 
 impl StackHealth {
-    pub(crate) fn new(stack: u16, vanguard_layers: usize, chooses_guards: bool) -> StackHealth {
+    pub(crate) fn new(
+        stack: u16,
+        vanguard_layers: usize,
+        chooses_guards: bool,
+        create_limit: Arc<RwLock<CreateLimit>>,
+    ) -> StackHealth {
         let record = RelayHealth::new(vanguard_layers, rand::random());
         let state =
             HealthState { record, polled_at: time::cached_now(), are_guards_refusing: false };
         StackHealth {
             stack,
             chooses_guards,
+            create_limit,
             state: Mutex::new(state),
             summary: watch::Sender::default(),
         }
@@ -60,6 +71,7 @@ impl StackHealth {
             is_congested: link.pressure().condition(now).is_congested,
             sent_bytes: link.bytes_out.load(Ordering::Relaxed),
         });
+        state.record.guards.create_limit = *self.create_limit.read();
         state.record.note_links(&Vec::from_iter(guard_links), now);
         state.polled_at = now;
         let are_refusing = state.record.guards.are_refusing(now);
@@ -112,7 +124,12 @@ impl StackHealth {
         self.state.lock().record.guards.are_silent(time::cached_now())
     }
 
-    /// Returns the time after which a build is late.
+    /// Returns the time after which the answer to an EXTEND is late.
+    pub(crate) fn extension_late_after(&self) -> Duration {
+        self.state.lock().record.extension_late_after(time::cached_now())
+    }
+
+    /// Returns the time after which a build is late, or the answer to its CREATE.
     pub(crate) fn late_after(&self) -> Duration {
         self.state.lock().record.late_after(time::cached_now())
     }
@@ -126,13 +143,36 @@ impl StackHealth {
 
     /// Records that `guard` has just answered a CREATE that was sent at `asked_at`.
     pub(crate) fn note_created(&self, guard: &Ed25519Identity, asked_at: Instant) {
-        self.state.lock().record.guards.note_created(guard, asked_at, time::cached_now());
+        if let Some(queues) = self.state.lock().record.guards.queues_mut(guard) {
+            queues.note_created(asked_at, time::cached_now());
+        }
+    }
+
+    /// Records that a build through `guard` has just reached its second hop.
+    pub(crate) fn note_first_waits(&self, guard: &Ed25519Identity, waits: FirstWaits) {
+        if let Some(queues) = self.state.lock().record.guards.queues_mut(guard) {
+            queues.note_first_waits(waits);
+        }
     }
 
     /// Whether the link to `guard` was congested at any time from `since` on.
     pub(crate) fn was_congested(&self, guard: &Ed25519Identity, since: Instant) -> bool {
         self.poll_links_if_due();
-        self.state.lock().record.guards.was_congested(guard, since)
+        let guards = &self.state.lock().record.guards;
+        guards.queues(guard).is_some_and(|queues| queues.was_congested(since))
+    }
+
+    /// Whether the link to `guard` may be the cause that a request of `asked_at` has no answer yet,
+    /// in a build that began at `started_at`.
+    pub(crate) fn explains_wait(
+        &self,
+        guard: &Ed25519Identity,
+        started_at: Instant,
+        asked_at: Instant,
+    ) -> bool {
+        self.poll_links_if_due();
+        let guards = &self.state.lock().record.guards;
+        guards.queues(guard).is_some_and(|queues| queues.explains_wait(started_at, asked_at))
     }
 
     pub(crate) fn note_drawn_from(&self, guards: Vec<Ed25519Identity>) {

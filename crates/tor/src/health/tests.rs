@@ -15,8 +15,10 @@ use rustbalance_types::clock;
 use tor_llcrypto::pk::ed25519::Ed25519Identity;
 
 use super::guards::GuardLink;
+use super::queues::{FirstWaits, GuardQueues};
 use super::record::RelayHealth;
 use super::verdict::{HopPosition, RelayVerdict};
+use crate::create_limit;
 use crate::limits::{self, health};
 
 /// The relays of each layer, by number.
@@ -58,6 +60,8 @@ struct Tally {
     clients: u64,
     /// Clients that got no turn, or no stem in five attempts.
     lost: u64,
+    /// Those of them that got no turn.
+    braked: u64,
     /// Clients whose first stem led through a relay that is slow or builds nothing.
     harmed: u64,
 }
@@ -153,6 +157,7 @@ impl World {
         tally.clients += 1;
         for attempt in 0..5 {
             if !self.take_turn() {
+                tally.braked += 1;
                 break;
             }
             let path = self.choose(None);
@@ -220,6 +225,10 @@ impl World {
         self.health.verdicts(self.now).of((hop, id(relay)))
     }
 
+    fn queues(&mut self, guard: u8) -> &mut GuardQueues {
+        self.health.guards.queues_mut(&id(guard)).expect("the guard has a link")
+    }
+
     fn should_point_leave(&self, relays: [u8; 3]) -> bool {
         self.health.verdicts(self.now).has_lasting_harm(&relays.map(id))
     }
@@ -233,6 +242,35 @@ fn guards_that_refuse_a_share_cost_no_client() {
             let tally = world.run(300, true);
             assert!(100 * tally.lost <= tally.clients, "{shares:?}: {tally:?}");
             assert!(!world.health.guards.are_refusing(world.now));
+        });
+    }
+}
+
+#[test]
+fn guards_that_refuse_at_random_hold_no_client_back() {
+    for share in [0.3, 0.5, 0.6] {
+        each_seed(|world| {
+            world.troubles.extend([0, 1].map(|guard| (guard, Trouble::Refuses(share))));
+            let tally = world.run(600, true);
+            assert_eq!(tally.braked, 0, "{share}: {tally:?}");
+        });
+    }
+}
+
+#[test]
+fn guards_that_begin_to_refuse_all_get_few_circuits_and_soon_fewer_than_any_consensus_allows() {
+    for has_clients in [true, false] {
+        each_seed(|world| {
+            world.troubles.extend([0, 1].map(|guard| (guard, Trouble::Refuses(1.0))));
+            world.run(1, true);
+            let first = world.creates;
+            world.run(15, has_clients);
+            for (first, later) in first.into_iter().zip(world.creates) {
+                assert!(first + later < limits::GUARD_CREATES_BURST, "{first}, {later}");
+            }
+            assert!(world.health.guards.are_refusing(world.now));
+            world.run(60, true);
+            assert!(world.creates[0] + world.creates[1] <= 30, "{:?}", world.creates);
         });
     }
 }
@@ -261,7 +299,7 @@ fn one_working_guard_is_enough_however_quiet_and_a_former_guard_is_not() {
         world.troubles.insert(0, Trouble::Refuses(1.0));
         world.run(30, true);
         world.run(600, false);
-        assert_eq!(world.verdict(0, 0), RelayVerdict::Refusing);
+        assert_eq!(world.verdict(0, 0), RelayVerdict::RefusingAll);
         let guards = &mut world.health.guards;
         assert!(!guards.are_refusing(world.now) && guards.pace(true, world.now).is_none());
         guards.note_drawn_from(vec![id(0), id(2)]);
@@ -410,20 +448,22 @@ fn a_hop_that_a_client_has_named_counts_against_no_relay() {
 
 #[test]
 fn a_guard_that_may_count_two_links_never_has_an_empty_bucket() {
-    for rationed in [&[0][..], &[0, 1]] {
+    let with_guards = |limit| [(limit, &[0][..]), (limit, &[0, 1])];
+    for (limit, rationed) in create_limit::tests::examples().into_iter().flat_map(with_guards) {
         each_seed(|world| {
+            world.health.guards.create_limit = limit;
             let unused_since = world.now - Duration::from_secs(60);
             let until = world.now + Duration::from_secs(125);
             for guard in rationed {
                 world.links[*guard].second_link = Some(SecondLink { unused_since, until });
             }
-            let mut bucket = limits::GUARD_CREATES_BURST;
+            let mut bucket = limit.burst();
             let mut lost = 0;
             for _ in 0..124 {
                 lost += world.run(1, true).lost;
                 assert!(world.creates[0] < bucket, "the address is marked");
-                bucket += limits::GUARD_CREATES_PER_SECOND;
-                bucket = (bucket - world.creates[0]).min(limits::GUARD_CREATES_BURST);
+                bucket += limit.per_second();
+                bucket = (bucket - world.creates[0]).min(limit.burst());
             }
             assert!(rationed.len() == 2 || lost <= 1, "{lost} beside a free guard");
             world.run(2, true);
@@ -503,9 +543,49 @@ fn a_late_created_excuses_the_delay_of_its_build_only_on_a_busy_link() {
             world.links[0].sent_bytes += sent_bytes;
             world.health.note_links(&world.links, started_at);
             world.now += Duration::from_millis(1200);
-            world.health.guards.note_created(&id(0), started_at, world.now);
-            world.health.guards.was_congested(&id(0), started_at)
+            let now = world.now;
+            world.queues(0).note_created(started_at, now);
+            world.queues(0).was_congested(started_at)
         };
         assert_eq!([0, 100_000].map(&mut is_excused), [false, true]);
+    });
+}
+
+#[test]
+fn a_prompt_extension_shows_that_only_the_handshake_has_waited() {
+    each_seed(|world| {
+        let mut is_passed_over = |[create, extend]: [u64; 2]| {
+            let [create, extend] = [create, extend].map(Duration::from_millis);
+            let started_at = world.now + Duration::from_secs(20);
+            world.links[0].sent_bytes += 100_000;
+            world.health.note_links(&world.links, started_at);
+            world.queues(0).note_created(started_at, started_at + create);
+            let now = started_at + create + extend;
+            world.queues(0).note_first_waits(FirstWaits { create, extend });
+            world.now = now;
+            world.health.note_links(&world.links, now);
+            world.health.passed_over(now) == [id(0)]
+        };
+        assert!(is_passed_over([1700, 1900]));
+        assert!(is_passed_over([4000, 1500]), "the queue drains, and is still long");
+        assert!(!is_passed_over([1700, 400]));
+        assert!(!is_passed_over([1700, 1900]), "a vanguard is slow");
+        assert!(is_passed_over([3000, 1900]), "the link has a queue too");
+        assert!((0..5).any(|_| is_passed_over([1700, 1900])), "no extension is prompt any more");
+    });
+}
+
+#[test]
+fn a_guard_is_not_silent_for_the_wait_of_its_handshakes() {
+    each_seed(|world| {
+        let now = world.now;
+        let [create, extend] = [2300, 400].map(Duration::from_millis);
+        world.queues(0).note_first_waits(FirstWaits { create, extend });
+        world.links[0].hop.silent_since = Some(now);
+        let verdicts = [2200, 4000].map(|ms| {
+            world.health.note_links(&world.links, now + Duration::from_millis(ms));
+            world.verdict(0, 0) == RelayVerdict::Silent
+        });
+        assert_eq!(verdicts, [false, true]);
     });
 }

@@ -22,6 +22,8 @@ pub(crate) enum RelayVerdict {
     Failing,
     /// The guard has refused several circuits in a row.
     Refusing,
+    /// The guard has refused so many that its DoS defence is the likely cause.
+    RefusingAll,
     /// The guard sends nothing on its link, or no link to it opens.
     Silent,
     /// The guard may count two links from us, and one more circuit now could make it refuse our
@@ -89,6 +91,11 @@ impl Verdicts {
             .iter()
             .filter(|RelayFinding { position: (hop, relay), .. }| path.get(*hop) == Some(relay))
     }
+}
+
+/// Whether at least `ms` milliseconds lie between `since` and `now`.
+pub(super) fn has_passed(ms: u64, since: Instant, now: Instant) -> bool {
+    since + Duration::from_millis(ms) <= now
 }
 
 /// Returns the pause before the next circuit through a relay whose verdict began at `since`. The

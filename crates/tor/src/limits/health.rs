@@ -12,7 +12,8 @@
 /// How often the state of the links is read, and the due trials are started.
 pub(crate) const POLL_MS: u64 = 1_000;
 
-/// A guard that sends nothing for this long after a CREATE gets no further circuit.
+/// A guard that sends nothing for this long after a CREATE gets no further circuit. The wait in its
+/// queue of handshakes is added.
 pub(crate) const SILENT_MS: u64 = 2_000;
 
 /// A guard gets a trial when it has sent nothing for this many of the longest padding timeouts. One
@@ -31,12 +32,17 @@ pub(crate) const BUSY_BYTES: u64 = 64_000;
 /// How long the link then counts as busy.
 pub(crate) const BUSY_MS: u64 = 5_000;
 
-/// A busy link counts as congested if a CREATE on it is unanswered for this long.
+/// A busy link counts as congested if a CREATE on it is unanswered for this long, beyond the wait
+/// in the guard's queue of handshakes. An extension that is answered sooner shows that wait.
 pub(crate) const QUEUED_CREATE_MS: u64 = 1_000;
 
 /// The link stays congested for this multiple of the CREATE's wait, because its clients ask for
 /// more than their windows have put into the queue so far.
 pub(crate) const QUEUED_CREATE_HOLD_FACTOR: u32 = 3;
+
+/// A wait for a hop has another cause than the link once the guard has answered a CREATE that was
+/// sent this much later.
+pub(crate) const OVERTAKEN_MS: u64 = 1_000;
 
 /// The pause between two circuits through a guard that may count two links from us.
 pub(crate) const RATION_PAUSE_MS: u64 = 550;

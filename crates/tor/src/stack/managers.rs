@@ -6,6 +6,7 @@ use std::sync::Arc;
 use rustbalance_link::CoreRuntime;
 use rustbalance_link::group::restrict_links;
 use rustbalance_link::rtcompat::without_spawning;
+use rustbalance_types::sync::RwLock;
 use tor_chanmgr::{ChanMgr, ChanMgrConfig, Dormancy};
 use tor_circmgr::CircMgr;
 use tor_guardmgr::{GuardMgr, VanguardConfig, VanguardMode};
@@ -17,6 +18,7 @@ use tor_rtcompat::scheduler::TaskHandle;
 use super::inherited_links::{self, VerifiedLinks};
 use crate::advance_builds::AdvanceBuilds;
 use crate::config::{ArtiSettings, report};
+use crate::create_limit::CreateLimit;
 use crate::engine::StackPaths;
 use crate::error::{StackError, cannot};
 use crate::guards::GuardSupervisor;
@@ -47,6 +49,7 @@ impl Managers {
         state: StateFiles,
         number: u16,
         queue_quota: &QueueQuota,
+        create_limit: Arc<RwLock<CreateLimit>>,
     ) -> Result<Managers, StackError> {
         let runtime = CoreRuntime;
         let config = settings.config();
@@ -74,7 +77,8 @@ impl Managers {
             VanguardMode::Lite => 1,
             _ => 2,
         };
-        let health = StackHealth::new(number, vanguard_layers, settings.has_native_circuits());
+        let health =
+            StackHealth::new(number, vanguard_layers, settings.has_native_circuits(), create_limit);
         let guards = GuardSupervisor::start(guardmgr?, tasks, Arc::clone(&chanmgr), number, health);
         let circmgr =
             CircMgr::new(config, state.clone(), &runtime, Arc::clone(&chanmgr), &guards.manager)

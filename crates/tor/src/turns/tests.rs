@@ -7,7 +7,7 @@ use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 
 use super::{GuardAllowance, GuardShare, Purpose, TokenBucket, TokenRate, Turn, Turns};
-use crate::limits;
+use crate::{create_limit, limits};
 
 /// A request that has to wait.
 fn wait(turns: &mut Turns, purpose: Purpose, now: Instant) -> oneshot::Receiver<()> {
@@ -179,45 +179,66 @@ fn greedy(pace: &mut TokenBucket, from: Instant, seconds: u64) -> Vec<Instant> {
 
 #[test]
 fn two_processes_that_share_a_guard_stay_below_what_it_allows() {
+    for limit in create_limit::tests::examples() {
+        let start = clock::now();
+        let burst = (limit.burst() - limits::GUARD_CREATES_RESERVE) / 2;
+        let [mut old, mut new] = [GuardShare::Old(burst), GuardShare::New(burst)].map(|share| {
+            TokenBucket::new(TokenRate { burst, interval: share.pause(limit) }, start)
+        });
+        let mut asked = greedy(&mut old, start, 60);
+        asked.extend(greedy(&mut new, start, 60));
+        assert!(asked.iter().filter(|at| **at == start).count() as u64 == 2 * burst, "at once");
+        let settled = start + Duration::from_secs(60);
+        old.set_interval(GuardShare::Leaving.pause(limit), settled);
+        new.set_interval(GuardShare::Serving.pause(limit), settled);
+        asked.extend(greedy(&mut old, settled, 60));
+        asked.extend(greedy(&mut new, settled, 60));
+        asked.sort();
+        let mut guard = GuardAllowance::new(limit, start);
+        let least = (1..).zip(&asked).map(|(number, at)| {
+            guard.update(number, limit, *at);
+            guard.circuits_left()
+        });
+        assert!(least.min() >= Some(limits::GUARD_CREATES_RESERVE - 1), "some were refused");
+        // Circuits are allowed up to the end.
+        let last = asked.last().expect("some were asked for");
+        assert!(*last > settled + Duration::from_secs(50));
+        assert!(asked.len() as u64 > 100 * limit.per_second(), "{}", asked.len());
+    }
+}
+
+#[test]
+fn a_share_that_has_begun_follows_the_consensus() {
     let start = clock::now();
-    let burst = (limits::GUARD_CREATES_BURST - limits::GUARD_CREATES_RESERVE) / 2;
-    let [mut old, mut new] = [GuardShare::Old(burst), GuardShare::New(burst)]
-        .map(|share| TokenBucket::new(TokenRate { burst, interval: share.pause() }, start));
-    let mut asked = greedy(&mut old, start, 60);
-    asked.extend(greedy(&mut new, start, 60));
-    assert!(asked.iter().filter(|at| **at == start).count() as u64 == 2 * burst, "at once");
-    let settled = start + Duration::from_secs(60);
-    old.set_interval(GuardShare::Leaving.pause(), settled);
-    new.set_interval(GuardShare::Serving.pause(), settled);
-    asked.extend(greedy(&mut old, settled, 60));
-    asked.extend(greedy(&mut new, settled, 60));
-    asked.sort();
-    let mut guard = GuardAllowance::new(start);
-    let least = (1..).zip(&asked).map(|(number, at)| {
-        guard.update(number, *at);
-        guard.circuits_left()
+    let mut turns = Turns::default();
+    turns.set_share(Some(GuardShare::New(0)), start);
+    let waits = create_limit::tests::examples().map(|limit| {
+        turns.set_create_limit(limit, start);
+        (turns.next_turn_at(start) - start).as_millis()
     });
-    assert!(least.min() >= Some(limits::GUARD_CREATES_RESERVE - 1), "the guard has refused some");
-    // Circuits are allowed up to the end.
-    let last = asked.last().expect("some were asked for");
-    assert!(*last > settled + Duration::from_secs(50) && asked.len() > 200, "{}", asked.len());
+    assert_eq!(waits, [1400, 2800, 933]);
 }
 
 #[test]
 fn what_a_guard_allows_comes_back_and_is_not_known_after_another_process() {
     let start = clock::now();
     let at = |seconds| start + Duration::from_secs(seconds);
-    let mut allowance = GuardAllowance::new(start);
-    allowance.update(50, start);
+    let [limit, stricter, _] = create_limit::tests::examples();
+    let mut allowance = GuardAllowance::new(limit, start);
+    allowance.update(50, limit, start);
     assert_eq!(allowance.circuits_left(), limits::GUARD_CREATES_BURST - 50);
-    allowance.update(50, at(5));
+    allowance.update(50, limit, at(5));
     assert_eq!(allowance.circuits_left(), 20);
-    allowance.update(1_000, at(6));
+    allowance.update(1_000, limit, at(6));
     assert_eq!(allowance.circuits_left(), 0);
-    allowance.update(1_000, at(600));
+    allowance.update(1_000, limit, at(600));
     assert_eq!(allowance.circuits_left(), limits::GUARD_CREATES_BURST);
     allowance.note_shared();
     assert_eq!(allowance.circuits_left(), limits::GUARD_CREATES_RESERVE);
+    allowance.update(1_000, stricter, at(605));
+    assert_eq!(allowance.circuits_left(), 15);
+    allowance.update(1_000, stricter, at(700));
+    assert_eq!(allowance.circuits_left(), 30);
 }
 
 #[test]

@@ -115,10 +115,12 @@ fn a_delay_with_another_cause_costs_a_bounded_part_of_the_rate() {
         model.run(3600).used
     };
     let lasting = used_with(|_| 2_000);
+    println!("a lasting delay leaves {lasting:.2} of the rate");
     assert!(lasting > 0.9, "{lasting}");
     let patterns: [fn(u64) -> u64; 3] =
         [|second| second % 2 * 900, |second| second % 4 / 3 * 900, |second| second % 40 * 50];
     for used in patterns.map(used_with) {
+        println!("a changing delay leaves {used:.2}");
         assert!(used >= PACING_SHARES.least, "{used}");
     }
 }

@@ -55,7 +55,10 @@ impl Succession for HandOverHandler {
         let link_obstacle = self.links.obstacle(settings);
         self.ask_machine_for_offer(link_obstacle.is_none()).map_err(refusal_error)?;
         tracing::info!("a new process starts, to take over");
-        let shares = ration::split_allowance(ration::current_allowance(stacks));
+        let shares = ration::split_allowance(
+            ration::current_allowance(stacks),
+            ration::current_limit(stacks),
+        );
         match link_obstacle {
             // Lift a circuit limit that may remain from an upgrade that has just failed.
             None => stacks.set_share(None),

@@ -11,7 +11,7 @@ use std::time::Duration;
 use crate::network::stacks::Stacks;
 use crate::services::registry::{ServiceRegistry, ServiceShared};
 use rustbalance_admin::upgrade::HandoverTerms;
-use rustbalance_tor::GuardShare;
+use rustbalance_tor::{CreateLimit, GuardShare};
 
 use crate::lifecycle::context::ProcessContext;
 use crate::limits;
@@ -26,13 +26,14 @@ pub(super) struct AllowanceSplit {
 }
 
 /// Divide a guard's `allowance` between the two processes, except for a reserve that neither uses.
-pub(super) fn split_allowance(allowance: u64) -> AllowanceSplit {
-    // Meanwhile the old process builds one circuit after each pause of `SHARE_PAUSE_MS_OLD`.
+pub(super) fn split_allowance(allowance: u64, limit: CreateLimit) -> AllowanceSplit {
+    // Meanwhile the old process builds one circuit after each pause of its share.
     // `net_refill` is what the allowance gains in one pause, minus that one circuit. Its unit is a
-    // thousandth of a circuit.
+    // thousandth of a circuit. The pause scales with the limit, so this holds for any limit.
     let net_refill = limits::GUARD_CREATES_PER_SECOND * limits::SHARE_PAUSE_MS_OLD - 1_000;
     let reserve_missing = limits::GUARD_CREATES_RESERVE.saturating_sub(allowance);
-    let new_rest_ms = reserve_missing * 1_000 * limits::SHARE_PAUSE_MS_OLD / net_refill;
+    let old_pause_ms = GuardShare::Old(0).pause(limit).as_micros().div_ceil(1_000) as u64;
+    let new_rest_ms = reserve_missing * 1_000 * old_pause_ms / net_refill;
     let free = allowance.saturating_sub(limits::GUARD_CREATES_RESERVE);
     // The new process gets two thirds, since it needs circuits for its introduction points and its
     // descriptor uploads. The old process needs circuits only for clients.
@@ -42,7 +43,7 @@ pub(super) fn split_allowance(allowance: u64) -> AllowanceSplit {
 /// In the new process: keep to the share that the old process has offered, and wait for the
 /// reserve.
 pub(super) async fn begin_new_share(stacks: &Stacks, terms: &HandoverTerms) {
-    let burst = terms.creates.min(limits::GUARD_CREATES_BURST);
+    let burst = terms.creates.min(limits::GUARD_CREATES_MAX);
     stacks.set_share(Some(GuardShare::New(burst)));
     if terms.rest_ms > 0 {
         tracing::info!("waiting, to stay below the guards' rate limit for new circuits");
@@ -62,14 +63,19 @@ pub(super) async fn lift_limit_later(process: Arc<ProcessContext>) {
 /// Returns a timeout of `seconds`, plus the time that the new process needs, at its limited rate,
 /// to build the circuits for all introduction points and descriptor uploads. The result is at most
 /// `HANDOVER_SLOW_SECONDS_MAX`.
-pub(super) fn extended_timeout(registry: &ServiceRegistry, seconds: u64) -> Duration {
+pub(super) fn extended_timeout(
+    registry: &ServiceRegistry,
+    stacks: &Stacks,
+    seconds: u64,
+) -> Duration {
     let circuits = |shared: &Arc<ServiceShared>| {
         let points = shared.service.settings.intro_points_per_instance;
         let instances = shared.service.table.point_holders().len() as u64;
         instances * u64::from(points) + limits::HSDIRS_OF_A_SERVICE
     };
     let circuits: u64 = registry.all().iter().map(circuits).sum();
-    let seconds = seconds + circuits * limits::SHARE_PAUSE_MS_NEW / 1_000;
+    let pause = GuardShare::New(0).pause(current_limit(stacks));
+    let seconds = seconds + pause.mul_f64(circuits as f64).as_secs();
     Duration::from_secs(seconds.min(limits::HANDOVER_SLOW_SECONDS_MAX))
 }
 
@@ -84,9 +90,14 @@ pub(super) fn current_allowance(stacks: &Stacks) -> u64 {
     allowance.unwrap_or(limits::GUARD_CREATES_BURST)
 }
 
+/// Returns the guards' limit in the consensus, which all stacks share.
+pub(super) fn current_limit(stacks: &Stacks) -> CreateLimit {
+    stacks.running().next().map(|stack| stack.create_limit()).unwrap_or_default()
+}
+
 #[cfg(test)]
 mod tests {
-    use super::{AllowanceSplit, split_allowance};
+    use super::{AllowanceSplit, CreateLimit, split_allowance};
     use crate::limits;
 
     #[test]
@@ -94,13 +105,13 @@ mod tests {
         let burst = limits::GUARD_CREATES_BURST;
         for left in 0..=burst {
             let AllowanceSplit { old_burst: old, new_burst: new, new_rest_ms: rest_ms } =
-                split_allowance(left);
+                split_allowance(left, CreateLimit::default());
             assert!(old <= new && rest_ms <= limits::HANDOVER_REST_MS_MAX, "{left}");
             assert_eq!(old + new, left.saturating_sub(limits::GUARD_CREATES_RESERVE));
             assert_eq!(rest_ms == 0, left >= limits::GUARD_CREATES_RESERVE, "{left}");
         }
         assert!(
-            split_allowance(burst).new_burst >= 28,
+            split_allowance(burst, CreateLimit::default()).new_burst >= 28,
             "an instance or four, two periods: at once"
         );
     }

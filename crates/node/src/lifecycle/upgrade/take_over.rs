@@ -294,7 +294,8 @@ impl TakeOver {
             registry.all().iter().all(|shared| shared.service.table.has_essential_points())
                 && !ration::is_throttled(stacks)
         };
-        let wait_max = ration::extended_timeout(registry, limits::HANDOVER_POINTS_SECONDS_MAX);
+        let wait_max =
+            ration::extended_timeout(registry, stacks, limits::HANDOVER_POINTS_SECONDS_MAX);
         let waited = timeout(wait_max, poll_until(are_ready)).await;
         waited.map_err(|_| "introduction points are still missing; taking over anyway".to_owned())
     }
@@ -303,7 +304,8 @@ impl TakeOver {
     /// that a service waits only for its cluster.
     async fn wait_until_published(&self, allows_standby: bool) -> TakeOverResult {
         let Components { registry, stacks, .. } = &self.process.components;
-        let wait_max = ration::extended_timeout(registry, limits::HANDOVER_PUBLISH_SECONDS_MAX);
+        let wait_max =
+            ration::extended_timeout(registry, stacks, limits::HANDOVER_PUBLISH_SECONDS_MAX);
         let began = clock::now();
         let mut updates = self.process.progress.subscribe();
         let ready = updates.wait_for(|latest| latest.ready || (allows_standby && latest.stands_by));
