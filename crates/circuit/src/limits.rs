@@ -106,6 +106,10 @@ pub(crate) const MEMORY_LOW_PERCENT: usize = 90;
 /// many. So a client that provokes thousands of answers cannot have them searched again and again.
 pub(crate) const SEARCHED_CELLS_MAX: usize = 2 * QUEUED_DATA_CELLS_MAX;
 
+/// On a congested link, at most this many circuits with short replies wait ahead of the services'
+/// shares. Further ones wait in their own service's share, so a crowd's do not delay another's.
+pub(crate) const SPARSE_CIRCUITS_MAX: usize = 64;
+
 /// The time between two reviews of a link. The link is *congested* if it has sent fewer cells in
 /// that time than waited at both reviews. Downloads then get less than about 50 kB/s each.
 pub(crate) const REVIEW_MS: u64 = 1_000;

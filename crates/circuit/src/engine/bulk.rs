@@ -72,6 +72,10 @@ impl BulkQueue {
         self.equal.iter().chain(queues.flat_map(ServiceQueue::iter))
     }
 
+    pub(super) fn is_shared_by_service(&self) -> bool {
+        self.shares.is_some()
+    }
+
     /// Lets the circuits take turns, whatever their services.
     pub(super) fn share_by_circuit(&mut self) {
         if let Some(shares) = self.shares.take() {

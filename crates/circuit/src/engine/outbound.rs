@@ -253,7 +253,9 @@ impl NativeEngine {
             client.is_scheduled = true;
             let idle_since = std::mem::replace(&mut client.served_at, now);
             client.answer.resume(now.saturating_duration_since(idle_since), now);
-            if client.queued_cells() <= limits::QUANTUM_CELLS_MIN {
+            let has_room = !link.bulk.is_shared_by_service()
+                || link.sparse.len() < limits::SPARSE_CIRCUITS_MAX;
+            if has_room && client.queued_cells() <= limits::QUANTUM_CELLS_MIN {
                 link.sparse.push_back(key);
             } else {
                 link.bulk.push(key, client, now);
