@@ -16,7 +16,7 @@ use crate::output::show;
 /// Arguments of `admission`.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "Examples:\n  \
-        rustbalance admission tighten --rate 20 --effort 500 --for 600\n  \
+        rustbalance admission tighten --rate 20 --effort 200 --for 600\n  \
         rustbalance admission reset\n\n\
         The service needs [service.pow]. Clients beyond the rate wait, and are lost if they solve \
         no puzzle. Open circuits go on.")]

@@ -8,7 +8,7 @@
 //! Runs on the core whose point received the message or, in a flood, on any core
 //! (`shared_backlogs`). If this node cannot serve the rendezvous, the request goes to another node
 //! of the cluster ([`crate::rendezvous::referral`]). With proof of work, requests wait in a queue
-//! that is ordered by their effort (`admission::pow`).
+//! in which their effort decides their chance (`admission::pow`).
 //!
 //! This module decrypts and parses untrusted input from clients. A batch of messages is decrypted
 //! together, and then each is parsed alone; a panic there loses that message alone. The exception
@@ -141,8 +141,8 @@ fn admit(
         Ok(DecryptedClient { instance, request, keys: Arc::clone(keys), mac })
     };
     if let Some(pow) = pow {
-        if let Some(place) = pow.admit(&payload)? {
-            pow.enqueue(decrypted_client()?, place);
+        if let Some(priority) = pow.admit(&payload)? {
+            pow.enqueue(decrypted_client()?, priority);
         }
         return Ok(());
     }

@@ -1,9 +1,8 @@
 //! Proof of work (hspow-spec): under a flood, clients that have solved a puzzle are served first.
 //!
 //! 1. A data core decrypts an introduction, verifies its solution, records the solution's nonce
-//!    against replays, and queues the client by effort.
-//! 2. Clients leave the queue at a limited rate, the highest effort first, and go to a core that
-//!    serves their rendezvous.
+//!    against replays, and draws the client's place in the queue, weighted by its effort.
+//! 2. Clients leave the queue at a limited rate, and go to a core that serves their rendezvous.
 //! 3. The control core derives the puzzle seeds from each time period's keys, and stores the used
 //!    nonces in files. From the queue's load it computes the effort that this process needs.
 //!    Descriptors suggest the highest effort that any node of the cluster needs.
@@ -14,11 +13,9 @@
 //! | nonces, queue | every core | every core, control core |
 //! | efforts | control core | every core |
 //!
-//! A client is *paid* if it claims at least the suggested effort; its solution is verified on
-//! arrival. A solution below the suggested effort is verified only when its client leaves the
-//! queue, so a forged solution costs the service no more than an introduction without a solution
-//! does. A solution for a seed that this process does not know counts as effort 0. So a node that
-//! lacks the period's keys, or has a wrong clock, still serves clients.
+//! A solution with too low an effort is not verified, and counts as none. So does a solution for a
+//! seed that this process does not know: a node that lacks the period's keys, or has a wrong clock,
+//! still serves clients.
 
 mod control;
 mod effort;
@@ -49,7 +46,8 @@ use tor_cell::relaycell::hs::intro_payload::IntroduceHandshakePayload;
 pub(crate) use self::control::PowControl;
 use self::nonces::NonceKey;
 use self::peer_efforts::PeerEfforts;
-use self::queue::{Priority, SharedEffortQueue};
+pub(crate) use self::queue::Priority;
+use self::queue::SharedEffortQueue;
 use self::seeds::LiveSeed;
 pub use self::tightening::Tightening;
 use super::client::{DecryptedClient, IntroductionError, PointCheck, catch_panic, count_error};
@@ -70,24 +68,11 @@ struct SolutionClaim {
     proof: ClaimedProof,
 }
 
-/// A client's place in the queue.
-pub(crate) struct QueuePlace {
-    priority: Priority,
-    /// The solution, if its verification is deferred until the client leaves the queue.
-    unverified: Option<SolutionClaim>,
-}
-
-/// A client in the queue.
-struct QueuedClient {
-    client: DecryptedClient,
-    unverified: Option<SolutionClaim>,
-}
-
 /// The proof-of-work state that the cores of a service share.
 pub struct PowDefence {
     /// The seeds for which solutions are accepted.
     seeds: RwLock<Vec<Arc<LiveSeed>>>,
-    queue: SharedEffortQueue<QueuedClient>,
+    queue: SharedEffortQueue<DecryptedClient>,
     /// Wakes a task that hands queued clients to the cores.
     client_queued: Notify,
     /// The effort that this process needs, computed from the load of its queue.
@@ -95,8 +80,6 @@ pub struct PowDefence {
     tightenings: Mutex<Vec<Tightening>>,
     /// The highest effort of `tightenings`, or 0.
     effort_min: AtomicU32,
-    /// `own_effort`, without its rises during a tightening.
-    effort_of_harm: AtomicU32,
     /// The highest effort that any other node of the cluster needs.
     others_effort: AtomicU32,
     /// The source of `others_effort`. Only the control core uses it.
@@ -135,7 +118,6 @@ impl PowDefence {
             own_effort: AtomicU32::new(0),
             tightenings: Mutex::default(),
             effort_min: AtomicU32::new(0),
-            effort_of_harm: AtomicU32::new(0),
             others_effort: AtomicU32::new(0),
             peer_efforts: Mutex::default(),
             seed_expiry_seconds: AtomicU64::new(0),
@@ -161,35 +143,29 @@ impl PowDefence {
         Some(PowDefence { seeds: RwLock::new(vec![Arc::new(seed)]), ..defence })
     }
 
-    /// Returns the place of a client in the queue, or `None` if the queue is full of clients with
-    /// the same or a higher priority. That refusal does not take the queue's lock.
+    /// Returns the priority of a client, or `None` if it is unpaid and the queue is full. That
+    /// refusal does not take the queue's lock.
     ///
     /// # Errors
-    /// A solution that claims at least the suggested effort is wrong, or is a replay.
+    /// A solution whose effort would count is wrong, or is a replay.
     pub(crate) fn admit(
         &self,
         payload: &IntroduceHandshakePayload,
-    ) -> Result<Option<QueuePlace>, IntroductionError> {
-        let proof = v1::proof(payload).filter(|proof| proof.effort() > 0);
-        let mut unverified = proof.and_then(|proof| self.pair_with_seed(proof));
-        let claimed = unverified.as_ref().map_or(0, |claim| claim.proof.effort());
-        let priority = Priority::of_claim(claimed, self.suggested_effort());
-        if self.queue.refuses(priority, 1) {
-            return Ok(None);
+    ) -> Result<Option<Priority>, IntroductionError> {
+        let proof = v1::proof(payload).filter(|proof| self.queue.counts(proof.effort()));
+        match proof.and_then(|proof| self.pair_with_seed(proof)) {
+            Some(claim) => Ok(Some(Priority::draw(self.verify(&claim)?, &mut rand::rng()))),
+            None => Ok((!self.queue.refuses_unpaid(1)).then_some(Priority::UNPAID)),
         }
-        if let Some(claim) = unverified.take_if(|_| priority.is_paid()) {
-            self.verify(&claim)?;
-        }
-        Ok(Some(QueuePlace { priority, unverified }))
     }
 
     /// Queues a client that [`Self::admit`] has accepted.
-    pub(crate) fn enqueue(&self, client: DecryptedClient, place: QueuePlace) {
-        let QueuePlace { priority, unverified } = place;
+    pub(crate) fn enqueue(&self, mut client: DecryptedClient, priority: Priority) {
+        client.request.effort = priority.effort();
         let arrived = client.request.received;
         let next_turn = self.queue.with(|queue| {
             let next_turn = queue.next_turn(arrived);
-            queue.push(QueuedClient { client, unverified }, priority, arrived);
+            queue.push(client, priority, arrived);
             next_turn
         });
         // If clients wait for the rate, an instance has a timer for their turn. Only a paid client
@@ -224,7 +200,7 @@ impl PowDefence {
 
     /// Hands queued clients to the cores: as many as the queue's rate and the cores' capacity
     /// allow, and at most `clients_max`. Then refers clients to other nodes. The rest stay in the
-    /// queue, ordered by effort. Returns when to call again, or `None` if no client waits.
+    /// queue. Returns when to call again, or `None` if no client waits.
     pub(crate) fn dispatch_queued(
         &self,
         dispatcher: &Dispatcher,
@@ -232,12 +208,10 @@ impl PowDefence {
         clients_max: usize,
         now: Instant,
     ) -> Option<Instant> {
-        let begin = |queued: QueuedClient, priority, destination| {
-            let local = dispatcher.table.local_instance(queued.client.instance);
+        let begin = |client: DecryptedClient, destination| {
+            let local = dispatcher.table.local_instance(client.instance);
             let counters = local.map(|local| Arc::clone(&local.counters)).unwrap_or_default();
-            let begin = || {
-                self.begin_rendezvous(dispatcher, point_check, queued, priority, destination, now)
-            };
+            let begin = || self.begin_rendezvous(dispatcher, point_check, client, destination, now);
             if let Err(error) = catch_panic(begin) {
                 count_error(&error, &counters);
             }
@@ -246,14 +220,14 @@ impl PowDefence {
             if !has_capacity(dispatcher) {
                 break;
             }
-            let Some((queued, priority)) = self.queue.with(|queue| queue.pop(now)) else { break };
-            begin(queued, priority, Destination::ThisNode);
+            let Some(client) = self.queue.with(|queue| queue.pop(now)) else { break };
+            begin(client, Destination::ThisNode);
         }
         let referrals = &dispatcher.referrals;
         for pending in (referrals.waiting()..).take_while(|_| referrals.is_open()) {
             let next = self.queue.with(|queue| queue.pop_referral(pending, now));
-            let Some((queued, priority)) = next else { break };
-            begin(queued, priority, Destination::OtherNode);
+            let Some(client) = next else { break };
+            begin(client, Destination::OtherNode);
         }
         let next = self.queue.with(|queue| {
             let turn = queue.next_turn(now)?;
@@ -359,25 +333,15 @@ impl PowDefence {
         Ok(effort)
     }
 
-    /// Begins the rendezvous of a client that has left the queue. A client with a wrong solution
-    /// counts against the queue's rate too, so that rate bounds how many forged solutions are
-    /// verified here.
+    /// Begins the rendezvous of a client that has left the queue.
     fn begin_rendezvous(
         &self,
         dispatcher: &Dispatcher,
         point_check: PointCheck<'_>,
-        QueuedClient { mut client, unverified }: QueuedClient,
-        priority: Priority,
+        client: DecryptedClient,
         destination: Destination,
         now: Instant,
     ) -> Result<(), IntroductionError> {
-        if priority.is_paid() {
-            client.request.effort = priority.effort();
-        } else {
-            let proved = unverified.map_or(Ok(0), |claim| self.verify(&claim));
-            self.queue.with(|queue| queue.note_unpaid(*proved.as_ref().unwrap_or(&0)));
-            proved?;
-        }
         // Drop the client if its authorization may have been revoked while it waited.
         let may_be_revoked = dispatcher.may_be_revoked(client.request.received, now);
         if may_be_revoked || !client.begin_rendezvous(dispatcher, destination, point_check, now)? {

@@ -1,10 +1,9 @@
 //! Limits of the proof-of-work defence (hspow-spec).
 //!
 //! An introduction first waits for decryption in its instance's *backlog*, and then in the
-//! service's *queue*, which is ordered by effort. A client *pays* if its solution has at least the
-//! effort that descriptors suggest. The *hold time* is the time from a rise of that effort to its
-//! first fall. To make clients fetch a descriptor with a higher effort, the service *renews* its
-//! introduction points: it replaces them all.
+//! service's *queue*. A client *pays* if it has a solution that counts. To make clients fetch a
+//! descriptor with a higher effort, the service *renews* its introduction points: it replaces them
+//! all.
 
 use super::RENDEZVOUS_WAIT_MS_MAX;
 
@@ -31,7 +30,7 @@ pub(crate) const POW_AUTO_BUILD_SECONDS_MAX: u64 = 3;
 pub(crate) const POW_UNPAID_RATE_DIVISOR: u32 = 5;
 
 /// The queue's capacity is its rate times [`POW_WAIT_MS_MAX`], within these bounds. A full queue
-/// drops the client with the lowest effort.
+/// drops the client with the lowest priority.
 pub(crate) const POW_QUEUE_MIN: usize = 1_024;
 pub(crate) const POW_QUEUE_MAX: usize = 16_384;
 
@@ -67,39 +66,43 @@ pub(crate) const POW_BACKLOG_MAX: usize = 8_192;
 /// solve no harder puzzle.
 pub(crate) const POW_EFFORT_MAX: u32 = 10_000;
 
-/// The lowest effort above 0 that is suggested. Clients use at least this effort when they retry.
+/// The lowest effort above 0 that is suggested, and that counts. Clients use at least this effort
+/// when they retry.
 pub(crate) const POW_EFFORT_MIN: u32 = 8;
 
 /// How often the effort is computed.
 pub(crate) const POW_UPDATE_SECONDS: u64 = 2;
 
-/// The suggested effort falls no sooner than this after it last changed, or was last needed against
-/// congestion. Each change costs an upload to every HSDir.
-pub(crate) const POW_FALL_SECONDS: u64 = 60;
+/// The lowest effort against a flood that pays. It costs a client about a second, and wins a turn
+/// within a few attempts against the saved work of 100 cores.
+pub(crate) const POW_EFFORT_PAID: u32 = 200;
 
-/// Replaces [`POW_FALL_SECONDS`] while paying clients use most of the rate. A lower effort could
-/// congest the queue then.
-pub(crate) const POW_FALL_BUSY_SECONDS: u64 = 3600;
+/// The highest effort that almost every client solves within its patience. A higher one lasts only
+/// while the recent price justifies it.
+pub(crate) const POW_EFFORT_BEARABLE_MAX: u32 = 1_000;
 
-/// If a flood returns within this time after the effort fell, the hold time doubles.
+/// The time constant of the average price that sets an effort above [`POW_EFFORT_PAID`]. With all
+/// the solutions that they can save, 100 cores raise the average to about 560.
+pub(crate) const POW_AVERAGE_SECONDS: u64 = 30 * 60;
+
+/// The time constant of the recent price.
+pub(crate) const POW_RECENT_AVERAGE_SECONDS: u64 = 4 * 60;
+
+/// The least time for which the effort stays up after a flood of unpaid clients.
+pub(crate) const POW_HOLD_UNPAID_SECONDS: u64 = 60;
+
+/// The same after a flood of paid clients. An attacker can force a renewal after each fall, which
+/// harms clients for up to a seed's lifetime. So this is twice that lifetime.
+pub(crate) const POW_HOLD_PAID_SECONDS: u64 = 4 * 3600;
+
+/// A flood has *returned* if it comes within this time after the effort fell.
 pub(crate) const POW_FLOOD_MEMORY_SECONDS: u64 = 2 * 3600;
 
-/// After a flood of paying clients, the hold time is multiplied by this factor. The reason is that
-/// such a flood forces a renewal if it returns after the effort has fallen. A renewal costs each
-/// client with an old descriptor one solution for every old point.
-pub(crate) const POW_HOLD_PAID_FACTOR: u32 = 4;
+/// How long the effort stays up at most, and after a flood that has returned.
+pub(crate) const POW_HOLD_SECONDS_MAX: u64 = 8 * 3600;
 
-/// An effort up to `POW_EFFORT_CHEAP_MAX` costs a client about a second. After a paying flood has
-/// returned, such an effort does not fall for `POW_HOLD_CHEAP_SECONDS`.
-pub(crate) const POW_EFFORT_CHEAP_MAX: u32 = 200;
-pub(crate) const POW_HOLD_CHEAP_SECONDS: u64 = 3600;
-
-/// A lower effort lets an attacker pay for more introductions. This limits each fall: with the same
-/// work as before, paying clients must use at most this percentage of the rate at the lower effort.
-pub(crate) const POW_PAYING_PERCENT_MAX: u64 = 80;
-
-/// The longest hold time, unless [`POW_HOLD_CHEAP_SECONDS`] applies.
-pub(crate) const POW_HOLD_SECONDS_MAX: u64 = 16 * 60;
+/// A flood that takes a fall from [`POW_EFFORT_PAID`] back within this time causes no renewal.
+pub(crate) const POW_TRIAL_FALL_SECONDS: u64 = 60;
 
 /// A node takes over the effort of another that has not reported for this long. An upgraded node is
 /// back sooner, so the effort of its tightening stays its own.

@@ -95,13 +95,13 @@ impl PowControl {
         self.sync_nonces(now);
         let flood = self.flood.get_or_insert_with(|| {
             self.stored_effort = StoredEffort::read(&self.directory, now_seconds);
-            FloodControl::resume(pow, self.stored_effort, now)
+            FloodControl::resume(pow, self.stored_effort, now, now_seconds)
         });
         // Whether this generation of the service is in charge of the points. Another generation, or
         // another process with the same state directory, may be in charge instead.
         let is_active = table.point_store().phase() == GenerationPhase::Active;
         flood.poll(settings, table, pow, is_active && has_all_keys, now);
-        let current = flood.to_stored(pow, now_seconds);
+        let current = flood.to_stored(pow, now, now_seconds);
         if is_active {
             self.store_effort(current, now);
         }

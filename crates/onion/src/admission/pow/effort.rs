@@ -1,207 +1,201 @@
 //! Computes the proof-of-work effort that this process needs, from the load of its queue of
-//! clients. The queue releases clients at a limited *rate*. `FloodControl` calls this module and
-//! passes in the time.
+//! clients. `FloodControl` calls this module and passes in the time.
 //!
-//! A client *pays* if it has a verified solution of at least the suggested effort. All other
-//! clients are *unpaid*.
+//! | clients that wait long | effort |
+//! |---|---|
+//! | none | 0 |
+//! | unpaid | 8 |
+//! | paid, at two updates in a row | 200, or the average price of a turn if that is higher |
 //!
-//! * If paying clients wait long, and more of them arrive than are served, the effort rises. The
-//!   new effort is `1.5 * sum of the arriving paying clients' efforts / number of served clients`.
-//! * If only unpaid clients wait long, the effort is at least 8, and stays above the lowest effort
-//!   that a served unpaid client has proved.
-//! * If no client waits long, the effort may fall to 0.
+//! The *price* of a turn is the verified work that arrives for each client that the queue can
+//! serve. The queue draws lots, so a client with that effort is almost sure of a turn.
 //!
-//! As in proposal 362, only verified solutions raise the effort above its minimum. So to raise the
-//! effort for other clients, an attacker has to solve enough puzzles at the current effort to use
-//! the whole rate.
+//! Clients keep an effort for up to two hours, and an attacker can save solutions for as long. So
+//! no single moment may set a high effort: above 200 an average decides, which an attacker moves
+//! only by the work that was really done. Up to 200 a puzzle costs a client about a second, and the
+//! effort gets there in one step, because each step needs a renewal of the points.
 //!
-//! Lowering the effort is risky, because an attacker can then pay for more introductions. If the
-//! attacker's introductions outbid honest clients, the service has to replace its introduction
-//! points, so that clients fetch a descriptor with a higher effort.
-//!
-//! So the effort falls only in limited steps. At half the effort, the same work pays for twice as
-//! many introductions. The effort is therefore halved only if the rate has room for twice the
-//! recent peak of paying clients. Smaller steps follow the same rule. After a rise, the effort is
-//! *held* for a while before its first fall. That time doubles whenever a flood returns.
+//! A fall invites the next renewal, which harms the clients that hold a puzzle. So each level is
+//! *held* after it was last needed: as long as it was needed, and for hours once a flood returns.
 
 use std::time::{Duration, Instant};
 
 use rustbalance_types::timers::shortened;
 
 use crate::limits::{
-    POW_EFFORT_CHEAP_MAX, POW_EFFORT_MAX, POW_EFFORT_MIN, POW_FALL_BUSY_SECONDS, POW_FALL_SECONDS,
-    POW_FLOOD_MEMORY_SECONDS, POW_HOLD_CHEAP_SECONDS, POW_HOLD_PAID_FACTOR, POW_HOLD_SECONDS_MAX,
-    POW_PAYING_PERCENT_MAX,
+    POW_AVERAGE_SECONDS, POW_EFFORT_BEARABLE_MAX, POW_EFFORT_MAX, POW_EFFORT_MIN, POW_EFFORT_PAID,
+    POW_FLOOD_MEMORY_SECONDS, POW_HOLD_PAID_SECONDS, POW_HOLD_SECONDS_MAX, POW_HOLD_UNPAID_SECONDS,
+    POW_RECENT_AVERAGE_SECONDS,
 };
+
+/// The best class among the clients that are *stuck* in the queue. A client is stuck if it has
+/// waited long, or if it is the last of a full queue.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum StuckClass {
+    #[default]
+    None,
+    Unpaid,
+    /// Paid clients are stuck although others are served. If no client is served, for example
+    /// because no guard is reachable, a higher effort would not help.
+    Paid,
+}
 
 /// The load of the queue between two updates.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct QueueLoad {
     /// The time between the two updates.
     pub(super) lasted: Duration,
-    /// Clients that arrived with a verified solution of the suggested effort or more.
-    pub(super) paying_clients: u64,
-    /// The sum of the efforts of `paying_clients`.
+    /// The sum of the efforts of the paid clients that arrived.
     pub(super) paid_effort_sum: u64,
     /// Clients that left the queue to be served.
     pub(super) served: u64,
     /// The number of clients that the rate would have let leave the queue, and those that other
     /// nodes have taken.
     pub(super) allowed_by_rate: u64,
-    /// The lowest effort that an unpaid client proved when it left the queue.
-    pub(super) unpaid_effort_min: Option<u32>,
-    /// The highest effort, verified or claimed, among the clients that are *stuck* at the update. A
-    /// client is stuck if it has waited long, or if it has the lowest priority in a full queue.
-    pub(super) stuck_effort_max: Option<u32>,
-    /// As `stuck_effort_max`, counting only verified solutions.
-    pub(super) stuck_paid_effort_max: Option<u32>,
+    /// The stuck clients at the second update.
+    pub(super) backlog: StuckClass,
 }
 
-/// The effort of one process, and the times of its changes.
-#[derive(Debug)]
-pub(super) struct EffortControl {
-    /// The effort that this process currently needs.
-    effort: u32,
-    /// When the effort last changed, or when the load last needed this effort.
-    set_at: Instant,
-    /// The time from a rise of the effort to its first fall, after a flood of unpaid clients. After
-    /// a flood of paying clients the effort is held for longer.
-    hold_time: Duration,
-    /// When the effort last fell, unless it has risen since.
-    fell_at: Option<Instant>,
-    /// The highest share of the rate that paying clients have used since `peak_since`.
-    peak_percent: u64,
-    peak_since: Instant,
-}
-
-impl EffortControl {
-    pub(super) fn new(effort: u32, now: Instant) -> EffortControl {
-        let hold_time = fall_interval();
-        EffortControl {
-            effort,
-            set_at: now,
-            hold_time,
-            fell_at: None,
-            peak_percent: 0,
-            peak_since: now,
-        }
-    }
-
-    /// Raises the effort to that of a node which has left, as if the load had needed it now.
-    pub(super) fn adopt(&mut self, effort: u32, now: Instant) {
-        if effort > self.effort {
-            *self = EffortControl { hold_time: self.hold_time, ..EffortControl::new(effort, now) };
-        }
-    }
-
-    /// Returns this process's new effort. `suggested` is the effort in the descriptors, which may
-    /// be higher because another node needs it.
-    pub(super) fn update(&mut self, suggested: u32, load: QueueLoad, now: Instant) -> u32 {
-        let needed = needed_effort(suggested, load);
-        if needed > self.effort
-            && let Some(fell_at) = self.fell_at.take()
-        {
-            let has_flood_returned = now < fell_at + Duration::from_secs(POW_FLOOD_MEMORY_SECONDS);
-            self.hold_time = if has_flood_returned {
-                (2 * self.hold_time).min(hold_time_max())
-            } else {
-                fall_interval()
-            };
-        }
-        let paying_percent = 100 * load.paying_clients / load.allowed_by_rate.max(1);
-        self.peak_percent = self.peak_percent.max(paying_percent);
-        if needed >= self.effort {
-            self.effort = needed;
-            self.set_at = now;
-        } else if now < self.peak_since + self.time_to_fall() {
-            return self.effort;
-        } else if let Some(lower) = self.lowered_effort(now) {
-            self.effort = lower.max(needed);
-            self.set_at = now;
-            self.fell_at = Some(now);
-        }
-        self.peak_percent = 0;
-        self.peak_since = now;
-        self.effort
-    }
-
-    /// Returns how long after `peak_since` the effort may fall.
-    fn time_to_fall(&self) -> Duration {
-        if self.fell_at.is_some() {
-            return fall_interval();
-        }
-        let has_flood_returned = self.hold_time > fall_interval();
-        match self.effort {
-            // Unpaid clients alone raise the effort no further than this.
-            ..=POW_EFFORT_MIN => self.hold_time,
-            // Such an effort is *cheap*: it costs a client about a second at most. So it can be
-            // held for a long time.
-            ..=POW_EFFORT_CHEAP_MAX if has_flood_returned => {
-                shortened(Duration::from_secs(POW_HOLD_CHEAP_SECONDS))
-            }
-            _ => (POW_HOLD_PAID_FACTOR * self.hold_time).min(hold_time_max()),
-        }
-    }
-
-    /// Returns the effort after a fall, or `None` if paying clients use too much of the rate.
-    fn lowered_effort(&self, now: Instant) -> Option<u32> {
-        if self.effort == POW_EFFORT_MIN {
-            return Some(0);
-        }
-        let is_overdue = now >= self.set_at + shortened(Duration::from_secs(POW_FALL_BUSY_SECONDS));
-        // The new effort, as a percentage of the current one. It is chosen so that the same work as
-        // at the peak would use `POW_PAYING_PERCENT_MAX` percent of the rate.
-        let percent = match 100 * self.peak_percent / POW_PAYING_PERCENT_MAX {
-            // Fall by at least 15%: a smaller step is not worth new descriptors.
-            percent @ ..=85 => percent.max(50) as u32,
-            // After a long time, fall despite the load: the paying clients may be honest ones,
-            // whose number does not depend on the effort.
-            _ if is_overdue => 85,
-            _ => return None,
+impl QueueLoad {
+    /// Returns the work that has arrived for each turn.
+    fn price(self) -> f64 {
+        // While guards throttle circuits, there are fewer turns than the rate allows. Count at
+        // least a fifth of them, or a little work would drive the effort to its maximum.
+        let turns = match self.backlog {
+            StuckClass::Paid => self.served.clamp(self.allowed_by_rate / 5, self.allowed_by_rate),
+            StuckClass::None | StuckClass::Unpaid => self.allowed_by_rate,
         };
-        let lower = self.effort * percent / 100;
-        Some(if lower < POW_EFFORT_MIN { 0 } else { lower })
+        self.paid_effort_sum as f64 / turns.max(1) as f64
     }
 }
 
-/// Returns the upper limit of the hold time. `shortened` changes a duration only in tests.
-fn hold_time_max() -> Duration {
+/// Keeps one level of the effort up for some time after it was last needed.
+#[derive(Clone, Copy, Debug)]
+struct EffortHold {
+    /// The shortest hold.
+    length_min: Duration,
+    /// Whether the current flood has returned.
+    has_returned: bool,
+    /// When the level was last entered, and when it ends.
+    span: Option<(Instant, Instant)>,
+}
+
+impl EffortHold {
+    fn new(seconds_min: u64) -> EffortHold {
+        let length_min = shortened(Duration::from_secs(seconds_min));
+        EffortHold { length_min, has_returned: false, span: None }
+    }
+
+    fn time_left(&self, now: Instant) -> Option<Duration> {
+        self.span.filter(|(_, ends)| now < *ends).map(|(_, ends)| ends - now)
+    }
+
+    /// Records that the level is needed now.
+    fn extend(&mut self, now: Instant) {
+        if let Some((_, ended)) = self.span.take_if(|(_, ends)| *ends <= now) {
+            self.has_returned = now < ended + Duration::from_secs(POW_FLOOD_MEMORY_SECONDS);
+        }
+        let (began, ends) = self.span.get_or_insert((now, now));
+        let length = if self.has_returned { longest_hold() } else { shortened(now - *began) };
+        *ends = (now + length.clamp(self.length_min, longest_hold())).max(*ends);
+    }
+}
+
+fn longest_hold() -> Duration {
     shortened(Duration::from_secs(POW_HOLD_SECONDS_MAX))
 }
 
-/// Returns the shortest time between two falls of the effort.
-fn fall_interval() -> Duration {
-    shortened(Duration::from_secs(POW_FALL_SECONDS))
+/// The effort of one process.
+#[derive(Clone, Debug)]
+pub(super) struct EffortControl {
+    unpaid_hold: EffortHold,
+    paid_hold: EffortHold,
+    /// The effort while `paid_hold` lasts.
+    paid_effort: u32,
+    /// The backlog of the last update.
+    backlog: StuckClass,
+    /// The average price over [`POW_AVERAGE_SECONDS`].
+    price: f64,
+    /// The average price over [`POW_RECENT_AVERAGE_SECONDS`].
+    recent_price: f64,
 }
 
-/// Returns the lowest effort with which a new client gets ahead of the stuck clients, or 0 if no
-/// client is stuck.
-fn needed_effort(suggested: u32, load: QueueLoad) -> u32 {
-    if load.stuck_effort_max.is_none() {
-        return 0;
-    }
-    // An effort that outbids `effort` by a quarter.
-    let above = |effort: u32| effort + effort / 4 + 1;
-    // If no client is served at all, for example because no guard is reachable, a higher effort
-    // would not help.
-    let are_too_many_paying = load.served > 0 && load.paying_clients > load.served;
-    let stuck_paid =
-        load.stuck_paid_effort_max.filter(|effort| *effort >= suggested && are_too_many_paying);
-    let needed = match stuck_paid {
-        Some(stuck_effort) => {
-            // Divide by the number of served clients, within two bounds. The upper bound is the
-            // rate, so that the extra clients of a burst do not lower the result. The lower bound
-            // is a fifth of the rate: otherwise, while guards throttle circuits and few clients are
-            // served, a little work would drive the effort to its maximum.
-            let divisor = load.served.clamp(load.allowed_by_rate / 5, load.allowed_by_rate).max(1);
-            let effort_per_served = load.paid_effort_sum / divisor;
-            let raised = effort_per_served + effort_per_served / 2;
-            u32::try_from(raised).unwrap_or(u32::MAX).max(above(stuck_effort))
+impl Default for EffortControl {
+    fn default() -> EffortControl {
+        EffortControl {
+            unpaid_hold: EffortHold::new(POW_HOLD_UNPAID_SECONDS),
+            paid_hold: EffortHold::new(POW_HOLD_PAID_SECONDS),
+            paid_effort: POW_EFFORT_PAID,
+            backlog: StuckClass::None,
+            price: 0.0,
+            recent_price: 0.0,
         }
-        // Outbid the cheapest unpaid client that was served, but do not raise the effort for that.
-        None => load.unpaid_effort_min.map_or(suggested, above).min(suggested),
-    };
-    needed.clamp(POW_EFFORT_MIN, POW_EFFORT_MAX)
+    }
+}
+
+impl EffortControl {
+    /// Raises the effort to that of an earlier process, or of a node that has left. It is held for
+    /// `time_left` if that is known, or else as after a first flood.
+    pub(super) fn adopt(&mut self, effort: u32, time_left: Option<Duration>, now: Instant) {
+        if effort <= self.effort(now) {
+            return;
+        }
+        let shortest = self.unpaid_hold.length_min;
+        let mut hold = &mut self.unpaid_hold;
+        if effort > POW_EFFORT_MIN {
+            hold = &mut self.paid_hold;
+            self.paid_effort = effort.max(POW_EFFORT_PAID);
+            self.price = self.price.max(effort.into());
+            self.recent_price = self.recent_price.max(effort.into());
+        }
+        let length = time_left.unwrap_or(hold.length_min).clamp(shortest, longest_hold());
+        hold.span = Some((now, now + length));
+    }
+
+    pub(super) fn effort(&self, now: Instant) -> u32 {
+        let unpaid = self.unpaid_hold.time_left(now).map(|_| POW_EFFORT_MIN);
+        self.paid_hold.time_left(now).map(|_| self.paid_effort).or(unpaid).unwrap_or(0)
+    }
+
+    /// Returns how long the effort stays at its level unless a flood needs it again.
+    pub(super) fn time_left(&self, now: Instant) -> Duration {
+        self.paid_hold.time_left(now).or(self.unpaid_hold.time_left(now)).unwrap_or_default()
+    }
+
+    /// Returns this process's new effort.
+    pub(super) fn update(&mut self, load: QueueLoad, now: Instant) -> u32 {
+        self.update_paid_effort(load);
+        // The effort falls from 200 to 8 first, so that a flood which goes on shows before any
+        // client has a descriptor without a puzzle.
+        if load.backlog != StuckClass::None || self.paid_hold.time_left(now).is_some() {
+            self.unpaid_hold.extend(now);
+        }
+        // A backlog that is gone at every second update costs a client one attempt at most.
+        let lasting = std::mem::replace(&mut self.backlog, load.backlog).min(load.backlog);
+        if lasting == StuckClass::Paid || self.effort(now) > POW_EFFORT_PAID {
+            self.paid_hold.extend(now);
+        }
+        self.effort(now)
+    }
+
+    fn update_paid_effort(&mut self, load: QueueLoad) {
+        self.price = next_average(self.price, POW_AVERAGE_SECONDS, load);
+        self.recent_price = next_average(self.recent_price, POW_RECENT_AVERAGE_SECONDS, load);
+        // An effort that costs clients more than it is likely to gain them ends with its flood.
+        let price = self.price.min(self.recent_price.max(POW_EFFORT_BEARABLE_MAX.into()));
+        let effort = (price as u32).max(POW_EFFORT_PAID);
+        // Each change costs an upload to every HSDir, so change by a half at least, or to a bound.
+        let is_far = 2 * effort.max(self.paid_effort) >= 3 * effort.min(self.paid_effort);
+        if is_far || [POW_EFFORT_PAID, POW_EFFORT_MAX].contains(&effort) {
+            self.paid_effort = effort;
+        }
+    }
+}
+
+/// Adds the price of `load` to an exponential average with a time constant of so many `seconds`.
+fn next_average(average: f64, seconds: u64, load: QueueLoad) -> f64 {
+    let weight = load.lasted.div_duration_f64(shortened(Duration::from_secs(seconds))).min(1.0);
+    (average + weight * (load.price() - average)).min(POW_EFFORT_MAX.into())
 }
 
 #[cfg(test)]
@@ -210,29 +204,28 @@ mod tests {
 
     use rustbalance_types::clock;
 
-    use super::{EffortControl, QueueLoad, needed_effort};
+    use super::{EffortControl, QueueLoad, StuckClass};
     use crate::admission::pow::queue::{Priority, SharedEffortQueue};
-    use crate::limits::{POW_EFFORT_MAX, POW_EFFORT_MIN, POW_UPDATE_SECONDS};
+    use crate::limits::{POW_EFFORT_MAX, POW_EFFORT_MIN, POW_EFFORT_PAID, POW_UPDATE_SECONDS};
 
-    /// Returns the effort in each of `seconds` seconds, at a queue rate of 20 a second. `flood`
-    /// maps the second and the suggested effort to the number of new clients and their effort.
-    fn efforts(seconds: u64, flood: impl Fn(u64, u32) -> (u32, u32)) -> Vec<u32> {
+    const HOUR: usize = 3600;
+
+    /// Returns the effort in each of `seconds` seconds, at a queue rate of 4 a second. `flood` maps
+    /// the second and the suggested effort to the number of new clients and their effort.
+    fn efforts(seconds: usize, flood: impl Fn(usize, u32) -> (u32, u32)) -> Vec<u32> {
         let start = clock::now();
-        let queue = SharedEffortQueue::new(20, 20, start);
-        let mut control = EffortControl::new(0, start);
+        let queue = SharedEffortQueue::new(4, 4, start);
+        let mut control = EffortControl::default();
         let mut effort = 0;
         let second = |second| {
-            let now = start + Duration::from_secs(second);
+            let now = start + Duration::from_secs(second as u64);
             let (count, paid) = flood(second, effort);
             queue.with(|queue| {
-                (0..count).for_each(|_| queue.push((), Priority::of_claim(paid, effort), now));
-                while let Some(((), priority)) = queue.pop(now) {
-                    if !priority.is_paid() {
-                        queue.note_unpaid(paid);
-                    }
-                }
-                if second % POW_UPDATE_SECONDS == 0 {
-                    effort = control.update(effort, queue.take_load(effort, now), now);
+                (0..count)
+                    .for_each(|_| queue.push((), Priority::draw(paid, &mut rand::rng()), now));
+                while queue.pop(now).is_some() {}
+                if (second as u64).is_multiple_of(POW_UPDATE_SECONDS) {
+                    effort = control.update(queue.take_load(effort, now), now);
                 }
             });
             effort
@@ -240,65 +233,79 @@ mod tests {
         (1..=seconds).map(second).collect()
     }
 
-    #[test]
-    fn a_flood_that_pays_nothing_gets_the_lowest_effort_for_as_long_as_it_lasts() {
-        let efforts = efforts(900, |second, _| (if second < 600 { 100 } else { 0 }, 0));
-        assert!(efforts[5..600].iter().all(|effort| *effort == POW_EFFORT_MIN), "{efforts:?}");
-        assert_eq!(efforts[700], 0);
+    fn changes(mut efforts: Vec<u32>) -> Vec<u32> {
+        efforts.dedup();
+        efforts
     }
 
     #[test]
-    fn the_effort_never_falls_to_that_of_a_flood_that_goes_on() {
-        let efforts = efforts(1200, |_, _| (100, 100));
-        assert!(efforts[5..].iter().all(|effort| *effort > 100), "{efforts:?}");
-        assert_eq!(efforts[1199], 126);
+    fn a_flood_that_pays_nothing_gets_the_lowest_effort_for_twice_as_long_as_it_lasts() {
+        let efforts = efforts(1300, |second, _| (if second < 600 { 20 } else { 0 }, 0));
+        assert!(efforts[5..1200].iter().all(|effort| *effort == POW_EFFORT_MIN), "{efforts:?}");
+        assert_eq!(efforts[1250], 0);
     }
 
     #[test]
-    fn a_flood_that_follows_the_effort_is_outbid_and_the_effort_falls_after_it() {
-        // The attacker can spend 20,000 a second, and send 100 introductions.
-        let efforts = efforts(2100, |second, effort| match second {
-            0..900 => ((20_000 / effort.max(1)).min(100), effort),
-            _ => (0, 0),
+    fn one_burst_of_the_highest_effort_sets_a_cheap_one_for_four_hours() {
+        let efforts = efforts(9 * HOUR, |second, _| (if second == 9 { 60 } else { 0 }, 10_000));
+        assert_eq!([efforts[4 * HOUR], efforts[4 * HOUR + 60]], [POW_EFFORT_PAID, POW_EFFORT_MIN]);
+        assert_eq!(changes(efforts), [0, POW_EFFORT_MIN, POW_EFFORT_PAID, POW_EFFORT_MIN, 0]);
+    }
+
+    #[test]
+    fn paid_clients_that_wait_at_only_one_update_at_a_time_leave_the_lowest_effort() {
+        let efforts = efforts(600, |second, _| (if second % 10 == 2 { 14 } else { 0 }, 8));
+        assert_eq!(changes(efforts), [0, POW_EFFORT_MIN]);
+    }
+
+    #[test]
+    fn a_flood_that_follows_the_effort_raises_it_to_its_price_and_the_effort_falls_after_it() {
+        // The attacker spends 16,000 a second on 4 turns.
+        let efforts = efforts(9 * HOUR, |second, effort| {
+            let effort = effort.max(POW_EFFORT_PAID);
+            (if second < 3 * HOUR { 16_000 / effort } else { 0 }, effort)
         });
-        assert!(
-            efforts[30..900].iter().all(|effort| (1001..=2000).contains(effort)),
-            "{efforts:?}"
-        );
-        assert_eq!(efforts[2099], 0);
+        let late = &efforts[2 * HOUR..3 * HOUR];
+        assert!(late.iter().all(|effort| (2000..=4000).contains(effort)), "{:?}", late[0]);
+        assert!(efforts[3 * HOUR + 900] < 1500, "{}", efforts[3 * HOUR + 900]);
+        assert_eq!(efforts[9 * HOUR - 1], POW_EFFORT_MIN);
     }
 
     #[test]
-    fn a_flood_that_pays_once_and_then_nothing_keeps_no_high_effort() {
-        let efforts = efforts(1200, |second, _| (100, if second < 10 { 1000 } else { 0 }));
-        assert!(efforts[9] > 1000 && efforts[1199] == POW_EFFORT_MIN, "{efforts:?}");
-    }
-
-    #[test]
-    fn a_flood_that_returns_finds_the_effort_still_up_after_some_times() {
-        let efforts = efforts(3600, |second, _| (if second % 300 < 20 { 100 } else { 0 }, 0));
+    fn a_flood_that_returns_finds_the_effort_still_up_from_then_on() {
+        let efforts = efforts(HOUR, |second, _| (if second % 300 < 20 { 20 } else { 0 }, 0));
         assert_eq!(efforts[290], 0);
-        assert!(efforts[1200..].iter().all(|effort| *effort == POW_EFFORT_MIN), "{efforts:?}");
+        assert!(efforts[310..].iter().all(|effort| *effort == POW_EFFORT_MIN), "{efforts:?}");
     }
 
     #[test]
-    fn rationed_circuits_do_not_multiply_the_effort_and_an_outage_leaves_it() {
-        let stuck_effort_max = Some(100);
+    fn rationed_circuits_multiply_the_price_by_five_at_most() {
         let load = QueueLoad {
-            paying_clients: 20,
             paid_effort_sum: 2000,
             allowed_by_rate: 500,
-            stuck_effort_max,
-            stuck_paid_effort_max: stuck_effort_max,
+            backlog: StuckClass::Paid,
             ..QueueLoad::default()
         };
-        let efforts = [2, 0].map(|served| needed_effort(100, QueueLoad { served, ..load }));
-        assert_eq!(efforts, [126, 100]);
+        let prices = [2, 200, 3000].map(|served| QueueLoad { served, ..load }.price() as u32);
+        assert_eq!(prices, [20, 10, 4]);
     }
 
     #[test]
     fn the_effort_stays_0_below_the_rate_and_is_bounded_above_it() {
-        assert!(efforts(300, |_, _| (19, 9000)).iter().all(|effort| *effort == 0));
-        assert_eq!(efforts(300, |_, effort| (100, effort))[299], POW_EFFORT_MAX);
+        assert_eq!(changes(efforts(HOUR, |_, _| (3, 9000))), [0]);
+        assert_eq!(efforts(HOUR, |_, effort| (20, effort.max(8000)))[HOUR - 1], POW_EFFORT_MAX);
+    }
+
+    #[test]
+    fn an_adopted_effort_is_held_for_the_time_that_it_had_left() {
+        let now = clock::now();
+        let held = |effort, minutes: Option<u64>| {
+            let mut control = EffortControl::default();
+            control.adopt(effort, minutes.map(Duration::from_mins), now);
+            (control.effort(now), control.time_left(now).as_secs() / 60)
+        };
+        assert_eq!([held(0, None), held(8, None), held(8, Some(500))], [(0, 0), (8, 1), (8, 480)]);
+        assert_eq!([held(40, None), held(200, Some(30))], [(200, 240), (200, 30)]);
+        assert_eq!(held(700, Some(0)), (700, 1));
     }
 }

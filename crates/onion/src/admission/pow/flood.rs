@@ -22,10 +22,11 @@ use crate::limits::POW_UPDATE_SECONDS;
 /// The state that the reactions to a flood keep between two updates.
 pub(super) struct FloodControl {
     effort: EffortControl,
+    /// Takes the place of `effort` during a tightening. A tightening makes clients wait without any
+    /// flood, so the rises of this copy end with it.
+    tightened_effort: Option<EffortControl>,
     renewal: PointRenewal,
     updated_at: Instant,
-    /// Whether a tightening was in force at `updated_at`.
-    was_tightened: bool,
     /// The number of rendezvous that all cores had completed at `updated_at`.
     completed_total: u64,
     /// The number of rendezvous that they had dropped by then, because of a rate limit or to make
@@ -35,28 +36,41 @@ pub(super) struct FloodControl {
 
 impl FloodControl {
     /// Resumes from the effort that was stored before a reload or a restart.
-    pub(super) fn resume(pow: &PowDefence, stored: StoredEffort, now: Instant) -> FloodControl {
-        pow.own_effort.store(stored.effort, Relaxed);
-        pow.effort_of_harm.store(stored.effort, Relaxed);
+    pub(super) fn resume(
+        pow: &PowDefence,
+        stored: StoredEffort,
+        now: Instant,
+        now_seconds: u64,
+    ) -> FloodControl {
+        let mut effort = EffortControl::default();
+        effort.adopt(stored.effort, stored.time_left(now_seconds), now);
+        pow.own_effort.store(effort.effort(now), Relaxed);
         FloodControl {
-            effort: EffortControl::new(stored.effort, now),
+            effort,
+            tightened_effort: None,
             renewal: PointRenewal::new(stored.held_effort_min),
             updated_at: now,
-            was_tightened: false,
             completed_total: 0,
             lost_total: 0,
         }
     }
 
     /// Returns the state to store for a reload or a restart.
-    pub(super) fn to_stored(&self, pow: &PowDefence, now_seconds: u64) -> StoredEffort {
+    pub(super) fn to_stored(
+        &self,
+        pow: &PowDefence,
+        now: Instant,
+        now_seconds: u64,
+    ) -> StoredEffort {
         // `held_effort_min` is the lowest effort in a descriptor that clients may still use. Until
         // the superseded points have closed, clients can use older descriptors, so store 0.
         let is_renewing = pow.is_renewing_points(self.updated_at);
         let held_effort_min = if is_renewing { 0 } else { self.renewal.cached_effort_min };
-        match pow.effort_of_harm() {
+        let minute = now_seconds / 60;
+        let until_minute = Some((now_seconds + self.effort.time_left(now).as_secs()).div_ceil(60));
+        match self.effort.effort(now) {
             0 => StoredEffort::default(),
-            effort => StoredEffort { effort, held_effort_min, minute: now_seconds / 60 },
+            effort => StoredEffort { effort, held_effort_min, minute, until_minute },
         }
     }
 
@@ -94,7 +108,7 @@ impl FloodControl {
         self.update_effort(service, pow, load, now);
         let signs = FloodSigns {
             suggested: pow.suggested_effort(),
-            stuck_effort_max: load.stuck_effort_max,
+            backlog: load.backlog,
             can_renew: may_change_points && superseded.is_empty() && table.is_accepted(),
             swapped_at: table.swapped_at(),
         };
@@ -106,21 +120,21 @@ impl FloodControl {
             *pow.renewal_seen_at.lock() = Some(now);
             points.supersede();
         }
+        pow.queue.set_cached_effort_min(self.renewal.cached_effort_min);
     }
 
     fn update_effort(&mut self, service: &str, pow: &PowDefence, load: QueueLoad, now: Instant) {
-        let is_tightened = pow.tightening(now).is_some();
-        let of_harm = pow.effort_of_harm();
-        let effort = if self.was_tightened && !is_tightened {
+        let departed = pow.peer_efforts.lock().take_departed(now);
+        self.effort.adopt(departed, None, now);
+        let effort = if pow.tightening(now).is_some() {
+            let tightened = self.tightened_effort.get_or_insert_with(|| self.effort.clone());
+            tightened.update(load, now).max(self.effort.effort(now))
+        } else if self.tightened_effort.take().is_some() {
             // The load is still that of the tightening.
-            self.effort = EffortControl::new(of_harm, now);
-            of_harm
+            self.effort.effort(now)
         } else {
-            self.effort.adopt(pow.peer_efforts.lock().take_departed(now), now);
-            self.effort.update(pow.suggested_effort(), load, now)
+            self.effort.update(load, now)
         };
-        self.was_tightened = is_tightened;
-        pow.effort_of_harm.store(if is_tightened { effort.min(of_harm) } else { effort }, Relaxed);
         let effort_before = pow.own_effort.swap(effort, Relaxed);
         if effort_before == 0 && effort > 0 {
             tracing::warn!(service, "introductions are backing up: clients must solve a puzzle");
@@ -173,6 +187,7 @@ impl FloodControl {
 #[cfg(test)]
 mod tests {
     use super::super::Tightening;
+    use super::super::effort::StuckClass;
     use super::{Duration, FloodControl, PowDefence, QueueLoad, Relaxed, StoredEffort};
     use crate::config::PowSettings;
 
@@ -181,19 +196,36 @@ mod tests {
         let settings = PowSettings { enabled: true, ..PowSettings::default() };
         let pow = PowDefence::new(settings).expect("proof of work is enabled");
         let now = rustbalance_types::clock::now();
-        let mut control = FloodControl::resume(&pow, StoredEffort::default(), now);
-        let stuck = QueueLoad { stuck_effort_max: Some(0), ..QueueLoad::default() };
+        let mut control = FloodControl::resume(&pow, StoredEffort::default(), now, 0);
+        let stuck = QueueLoad { backlog: StuckClass::Unpaid, ..QueueLoad::default() };
         pow.tighten(
             Tightening { rate: 1, effort: 5000, until: now + Duration::from_secs(60) },
             now,
         );
         control.update_effort("main", &pow, stuck, now);
         assert!(pow.own_effort.load(Relaxed) > 0);
-        assert_eq!((pow.effort_of_harm(), control.to_stored(&pow, 0).effort), (0, 0));
+        assert_eq!(control.to_stored(&pow, now, 0).effort, 0);
         pow.end_tightening(now);
         control.update_effort("main", &pow, stuck, now);
         assert_eq!(pow.suggested_effort(), 0);
         control.update_effort("main", &pow, stuck, now);
-        assert!(pow.effort_of_harm() > 0, "a flood that goes on counts");
+        assert!(control.to_stored(&pow, now, 0).effort > 0, "a flood that goes on counts");
+    }
+
+    #[test]
+    fn reloads_do_not_prolong_the_hold_after_a_paying_flood() {
+        let settings = PowSettings { enabled: true, ..PowSettings::default() };
+        let pow = PowDefence::new(settings).expect("proof of work is enabled");
+        let start = rustbalance_types::clock::now();
+        let mut stored = StoredEffort { effort: 200, ..StoredEffort::default() };
+        let effort_before_reload = |reload: u64| {
+            let seconds = 601 * reload;
+            let now = start + Duration::from_secs(seconds);
+            let control = FloodControl::resume(&pow, stored, now, seconds);
+            stored = control.to_stored(&pow, now + Duration::from_secs(601), seconds + 601);
+            stored.effort
+        };
+        let efforts: Vec<u32> = (0..24).map(effort_before_reload).collect();
+        assert_eq!(efforts[22..], [200, 0]);
     }
 }

@@ -2,103 +2,119 @@
 //! cores of a service share it. Methods take the time as an argument, so that a test can drive
 //! them.
 //!
+//! A client is *paid* if it has a verified solution of the lowest effort that a descriptor in use
+//! may suggest. All other clients are *unpaid*. They come last, and are subject to a second rate
+//! limit, which is lowered during a flood.
+//!
 //! Clients leave the queue at a bounded rate, the highest [`Priority`] first. Among equal
 //! priorities the oldest client leaves first, or the newest if the oldest has waited so long that
 //! it is about to give up.
 //!
-//! A client has *paid* if its solution has at least the effort that descriptors suggest. All other
-//! clients are *unpaid*. They are subject to a second rate limit, which is lowered during a flood.
-//!
 //! In a cluster, clients that wait beyond the rate are *referred* to other nodes, and count against
 //! the rate of the node that takes them. Once descriptors suggest an effort, only paid clients are.
 //!
-//! A *turn* is one token of a rate limit: it lets one client leave. A full queue stores its lowest
-//! priority in an atomic, so cores refuse a flood without taking the lock.
+//! A *turn* is one token of a rate limit: it lets one client leave. An atomic says whether the
+//! queue is full, so cores refuse an unpaid flood without taking the lock.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicU32, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 use std::time::{Duration, Instant};
 
+use rand::{Rng, RngExt as _};
 use rustbalance_types::sync::Mutex;
 use rustbalance_types::token_bucket::{TokenBucket, TokenRate};
 
-use super::effort::QueueLoad;
+use super::effort::{QueueLoad, StuckClass};
 use crate::limits::{
-    INTRODUCTIONS_IN_ORDER_MS, POW_CONGESTED_MS, POW_EFFORT_MAX, POW_EFFORT_MIN, POW_QUEUE_MAX,
-    POW_QUEUE_MIN, POW_REFERRAL_DIVISOR, POW_REFERRAL_PAUSE_MS, POW_UNPAID_RATE_DIVISOR,
-    POW_WAIT_MS_MAX, REFERRAL_AGE_MS_MAX, REFERRALS_AT_ONCE,
+    INTRODUCTIONS_IN_ORDER_MS, POW_CONGESTED_MS, POW_EFFORT_MAX, POW_EFFORT_MIN, POW_EFFORT_PAID,
+    POW_QUEUE_MAX, POW_QUEUE_MIN, POW_REFERRAL_DIVISOR, POW_REFERRAL_PAUSE_MS,
+    POW_UNPAID_RATE_DIVISOR, POW_WAIT_MS_MAX, REFERRAL_AGE_MS_MAX, REFERRALS_AT_ONCE,
 };
 
-/// A client's rank in the queue. A paid solution is verified on arrival. An unpaid one is verified
-/// only when its client leaves the queue, so its effort may be forged. Every paid solution
-/// therefore ranks above every unpaid one, and a forgery never evicts a client that has paid.
+/// A client's rank in the queue.
+///
+/// Paid clients draw lots: a client's rank is its effort divided by a random number from 0 to 1. So
+/// its chance of a turn is proportional to its work. If the highest effort came first, an attacker
+/// would shut every client out by paying 1 more than the descriptor suggests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Priority(u32);
+pub(crate) struct Priority {
+    lot: u32,
+    effort: u32,
+}
 
 impl Priority {
-    /// The priority of a client without a solution.
-    #[cfg(test)]
-    pub(super) const NONE: Priority = Priority(0);
-    /// The bit that marks a paid solution. The bits below it are the effort.
-    const PAID: u32 = 1 << 16;
+    pub(super) const UNPAID: Priority = Priority { lot: 0, effort: 0 };
+    /// The number of values that a lot is drawn from.
+    const LOTS: u32 = 1 << 18;
 
-    /// Returns the priority of a solution that claims `effort`, while descriptors suggest the
-    /// effort `suggested`. Does not verify the claim.
-    pub(super) fn of_claim(effort: u32, suggested: u32) -> Priority {
+    /// Draws the priority of a client that has proved `effort`. The solution must be spent by now,
+    /// or its sender could bring it again for another lot.
+    pub(super) fn draw(effort: u32, rng: &mut impl Rng) -> Priority {
         let effort = effort.min(POW_EFFORT_MAX);
-        let is_paid = effort >= suggested.max(POW_EFFORT_MIN);
-        Priority(if is_paid { Self::PAID | effort } else { effort })
+        Priority { lot: effort * Self::LOTS / rng.random_range(1..=Self::LOTS), effort }
     }
 
-    /// Whether the solution claims at least the suggested effort, and so is verified on arrival.
     pub(super) fn is_paid(self) -> bool {
-        self.0 >= Self::PAID
+        self.effort > 0
     }
 
     pub(super) fn effort(self) -> u32 {
-        self.0 % Self::PAID
+        self.effort
     }
 }
 
-const _: () = assert!(POW_EFFORT_MAX < Priority::PAID);
+const _: () = assert!(POW_EFFORT_MAX.checked_mul(Priority::LOTS).is_some());
 
 /// An [`EffortQueue`] behind a lock, which all cores share.
 pub(super) struct SharedEffortQueue<T> {
     queue: Mutex<EffortQueue<T>>,
-    /// The lowest priority that the queue admits. Written under the lock.
-    priority_min: AtomicU32,
-    /// Clients that were refused because their priority was below `priority_min`.
+    /// The lowest effort that counts as paid.
+    paid_effort_min: AtomicU32,
+    /// Written under the lock.
+    is_full: AtomicBool,
+    /// Unpaid clients that were refused because the queue was full.
     refused_total: AtomicU64,
 }
 
 impl<T> SharedEffortQueue<T> {
     /// Creates an empty queue that releases `rate` clients a second, and up to `burst` at once.
     pub(super) fn new(rate: u32, burst: u32, now: Instant) -> SharedEffortQueue<T> {
-        let queue = Mutex::new(EffortQueue::new(rate, burst, now));
         SharedEffortQueue {
-            queue,
-            priority_min: AtomicU32::new(0),
+            queue: Mutex::new(EffortQueue::new(rate, burst, now)),
+            paid_effort_min: AtomicU32::new(POW_EFFORT_MIN),
+            is_full: AtomicBool::new(false),
             refused_total: AtomicU64::new(0),
         }
     }
 
-    /// Whether the queue is full of clients with this priority or more. If so, adds `clients` to
-    /// the count of refused clients. Takes no lock.
-    pub(super) fn refuses(&self, priority: Priority, clients: u64) -> bool {
-        let refuses = priority.0 < self.priority_min.load(Relaxed);
-        if refuses {
-            self.refused_total.fetch_add(clients, Relaxed);
-        }
-        refuses
+    /// Whether a solution that claims `effort` makes its client a paid one, if it is right.
+    pub(super) fn counts(&self, effort: u32) -> bool {
+        effort >= self.paid_effort_min.load(Relaxed)
     }
 
-    /// Runs `work` on the locked queue, and then updates the lowest priority that is admitted.
+    /// Sets the lowest effort that a descriptor in use may suggest. Cheaper solutions do not count,
+    /// because a large attacker could fill the memory of nonces with them.
+    pub(super) fn set_cached_effort_min(&self, effort: u32) {
+        self.paid_effort_min.store(effort.clamp(POW_EFFORT_MIN, POW_EFFORT_PAID), Relaxed);
+    }
+
+    /// Whether the queue is full. If so, adds `clients` to the count of refused clients. Takes no
+    /// lock.
+    pub(super) fn refuses_unpaid(&self, clients: u64) -> bool {
+        let is_full = self.is_full.load(Relaxed);
+        if is_full {
+            self.refused_total.fetch_add(clients, Relaxed);
+        }
+        is_full
+    }
+
+    /// Runs `work` on the locked queue.
     pub(super) fn with<R>(&self, work: impl FnOnce(&mut EffortQueue<T>) -> R) -> R {
         let mut queue = self.queue.lock();
         queue.refused_total = self.refused_total.load(Relaxed);
         let result = work(&mut queue);
-        self.priority_min.store(queue.lowest_if_full().map_or(0, |lowest| lowest.0 + 1), Relaxed);
+        self.is_full.store(queue.lowest_if_full().is_some(), Relaxed);
         result
     }
 }
@@ -109,7 +125,7 @@ pub(super) struct EffortQueue<T> {
     by_priority: BTreeMap<(Priority, u64), (T, Instant)>,
     /// The clients' priorities, by arrival time and serial number.
     by_age: BTreeMap<(Instant, u64), Priority>,
-    /// The last serial number, which is also the number of clients queued so far.
+    /// The last serial number.
     serial: u64,
     rate: u32,
     burst: u32,
@@ -127,7 +143,9 @@ pub(super) struct EffortQueue<T> {
     refers_from: Instant,
     /// Counts of arrived and served clients since the last [`Self::take_load`].
     load: QueueLoad,
-    /// The time of the last [`Self::take_load`], and the number of arrivals until then.
+    /// The number of unpaid clients that were queued so far.
+    unpaid_total: u64,
+    /// The time of the last [`Self::take_load`], and the number of unpaid arrivals until then.
     load_since: (Instant, u64),
     /// A copy of `refused_total` of the [`SharedEffortQueue`].
     refused_total: u64,
@@ -152,6 +170,7 @@ impl<T> EffortQueue<T> {
             is_effort_suggested: false,
             refers_from: now,
             load: QueueLoad::default(),
+            unpaid_total: 0,
             load_since: (now, 0),
             refused_total: 0,
             evicted_total: 0,
@@ -159,12 +178,10 @@ impl<T> EffortQueue<T> {
         }
     }
 
-    /// Add a client. A full queue drops the oldest client among those with the lowest priority.
+    /// Adds a client. A full queue drops the oldest client among those with the lowest priority.
     pub(super) fn push(&mut self, client: T, priority: Priority, arrived: Instant) {
-        if priority.is_paid() {
-            self.load.paying_clients += 1;
-            self.load.paid_effort_sum += u64::from(priority.effort());
-        }
+        self.load.paid_effort_sum += u64::from(priority.effort());
+        self.unpaid_total += u64::from(!priority.is_paid());
         self.serial += 1;
         self.by_priority.insert((priority, self.serial), (client, arrived));
         self.by_age.insert((arrived, self.serial), priority);
@@ -182,7 +199,7 @@ impl<T> EffortQueue<T> {
     }
 
     /// Returns the next client, if the rate allows one.
-    pub(super) fn pop(&mut self, now: Instant) -> Option<(T, Priority)> {
+    pub(super) fn pop(&mut self, now: Instant) -> Option<T> {
         if self.next_turn(now)? > now {
             return None;
         }
@@ -191,7 +208,7 @@ impl<T> EffortQueue<T> {
         if !priority.is_paid() {
             self.unpaid_turns.reserve(now);
         }
-        Some((client, priority))
+        Some(client)
     }
 
     /// Returns when the next client may be referred; `None` if no such client waits. A tightening
@@ -208,14 +225,14 @@ impl<T> EffortQueue<T> {
 
     /// Returns the next client for another node, while so many are `pending` already. Refused
     /// clients return and use up this node's turns, so few are on their way at a time.
-    pub(super) fn pop_referral(&mut self, pending: usize, now: Instant) -> Option<(T, Priority)> {
+    pub(super) fn pop_referral(&mut self, pending: usize, now: Instant) -> Option<T> {
         let pending_max = REFERRALS_AT_ONCE.min(self.rate.div_ceil(POW_REFERRAL_DIVISOR) as usize);
         self.next_turn(now)?;
         if pending >= pending_max || self.next_referral(now)? > now {
             return None;
         }
         self.load.allowed_by_rate += 1;
-        self.remove_best(now)
+        Some(self.remove_best(now)?.0)
     }
 
     /// Records that no node has taken a referred client, so that this node serves it.
@@ -249,12 +266,6 @@ impl<T> EffortQueue<T> {
         Some((client, priority))
     }
 
-    /// Records the effort that an unpaid client proved when it left the queue.
-    pub(super) fn note_unpaid(&mut self, effort: u32) {
-        let lowest = &mut self.load.unpaid_effort_min;
-        *lowest = Some(lowest.map_or(effort, |lowest| lowest.min(effort)));
-    }
-
     /// Drops the clients that have waited too long. Returns when the rate allows the next client to
     /// leave; `None` if no client waits.
     pub(super) fn next_turn(&mut self, now: Instant) -> Option<Instant> {
@@ -273,24 +284,22 @@ impl<T> EffortQueue<T> {
     /// Returns the load statistics since the last call, and sets the rate of unpaid clients from
     /// them. `suggested` is the effort that descriptors suggest.
     pub(super) fn take_load(&mut self, suggested: u32, now: Instant) -> QueueLoad {
-        let arrivals = self.serial + self.refused_total;
-        let (since, arrivals_before) = std::mem::replace(&mut self.load_since, (now, arrivals));
+        let unpaid = self.unpaid_total + self.refused_total;
+        let (since, unpaid_before) = std::mem::replace(&mut self.load_since, (now, unpaid));
         let lasted = now.saturating_duration_since(since);
         let turns = |rate: u32| (lasted.as_secs_f64() * f64::from(rate)) as u64;
-        let mut load = std::mem::take(&mut self.load);
+        let load = std::mem::take(&mut self.load);
         self.is_effort_suggested = suggested > 0;
-        let unpaid_arrivals = arrivals - arrivals_before - load.paying_clients;
-        self.set_unpaid_limit(unpaid_arrivals > turns(self.unpaid_rate), now);
-        // A client is "stuck" if it has waited long, or has the lowest priority in a full queue.
+        self.set_unpaid_limit(unpaid - unpaid_before > turns(self.unpaid_rate), now);
         let late =
             self.by_age.iter().take_while(|((at, _), _)| has_waited(*at, POW_CONGESTED_MS, now));
-        for priority in late.map(|(_, priority)| *priority).chain(self.lowest_if_full()) {
-            let effort = Some(priority.effort());
-            load.stuck_effort_max = load.stuck_effort_max.max(effort);
-            let paid_effort = effort.filter(|_| priority.is_paid());
-            load.stuck_paid_effort_max = load.stuck_paid_effort_max.max(paid_effort);
-        }
-        QueueLoad { lasted, allowed_by_rate: load.allowed_by_rate + turns(self.rate()), ..load }
+        let backlog = match late.map(|(_, priority)| *priority).chain(self.lowest_if_full()).max() {
+            Some(stuck) if stuck.is_paid() && load.served > 0 => StuckClass::Paid,
+            Some(_) => StuckClass::Unpaid,
+            None => StuckClass::None,
+        };
+        let allowed_by_rate = load.allowed_by_rate + turns(self.rate());
+        QueueLoad { lasted, allowed_by_rate, backlog, ..load }
     }
 
     pub(super) fn rate(&self) -> u32 {
@@ -356,47 +365,81 @@ fn has_waited(arrived: Instant, ms: u64, now: Instant) -> bool {
 mod tests {
     use std::time::{Duration, Instant};
 
+    use rand::SeedableRng as _;
+    use rand::rngs::StdRng;
     use rustbalance_types::clock;
 
-    use super::{POW_QUEUE_MIN, POW_WAIT_MS_MAX, Priority, SharedEffortQueue};
+    use super::{POW_QUEUE_MIN, POW_WAIT_MS_MAX, Priority, SharedEffortQueue, StuckClass};
+
+    fn paid(effort: u32) -> Priority {
+        Priority::draw(effort, &mut rand::rng())
+    }
 
     fn drain<T>(queue: &SharedEffortQueue<T>, now: Instant) -> Vec<T> {
-        std::iter::from_fn(|| queue.with(|queue| Some(queue.pop(now)?.0))).collect()
+        std::iter::from_fn(|| queue.with(|queue| queue.pop(now))).collect()
     }
 
     #[test]
-    fn the_highest_effort_leaves_first_and_the_oldest_unless_its_client_is_about_to_leave() {
+    fn paid_clients_leave_first_and_then_the_oldest_unless_its_client_is_about_to_leave() {
         let start = clock::now();
         let queue = SharedEffortQueue::new(2, 3, start);
         for (client, effort) in [0, 8, 0, 100, 8, 0, 0].into_iter().enumerate() {
-            queue.with(|queue| queue.push(client, Priority::of_claim(effort, 0), start));
+            queue.with(|queue| queue.push(client, paid(effort), start));
         }
         let at = |ms| drain(&queue, start + Duration::from_millis(ms));
-        assert_eq!(at(0), [3, 1, 4]);
+        let mut first = at(0);
+        first.sort_unstable();
+        assert_eq!(first, [1, 3, 4]);
         assert!(at(499).is_empty());
         assert_eq!(at(500), [0]);
         assert_eq!(at(2001), [6, 5, 2]);
     }
 
     #[test]
-    fn a_full_queue_refuses_without_its_lock_and_no_claim_evicts_a_verified_solution() {
+    fn the_chance_of_a_turn_is_proportional_to_the_effort() {
+        let now = clock::now();
+        let queue = SharedEffortQueue::new(1400, 1400, now);
+        let mut rng = StdRng::seed_from_u64(1);
+        let efforts = [200, 201, 1000];
+        for effort in efforts.repeat(4000) {
+            queue.with(|queue| queue.push(effort, Priority::draw(effort, &mut rng), now));
+        }
+        let served = drain(&queue, now);
+        for effort in efforts {
+            let count = served.iter().filter(|served| **served == effort).count();
+            assert!(count.abs_diff(effort as usize) < 40, "{count} of effort {effort}");
+        }
+    }
+
+    #[test]
+    fn a_full_queue_refuses_unpaid_clients_without_its_lock_and_counts_all_paid_work() {
         let start = clock::now();
         let queue = SharedEffortQueue::new(1, 1, start);
-        let paid = Priority::of_claim(8, 8);
-        queue.with(|queue| (0..POW_QUEUE_MIN).for_each(|_| queue.push("flood", paid, start)));
+        let lowest = Priority { lot: 8, effort: 8 };
+        queue.with(|queue| (0..=POW_QUEUE_MIN).for_each(|_| queue.push("flood", lowest, start)));
         let soon = start + Duration::from_secs(1);
         queue.with(|locked| {
-            let claims = [0, 8, 499].map(|effort| Priority::of_claim(effort, 500));
-            assert!(claims.iter().chain([&paid]).all(|priority| queue.refuses(*priority, 1)));
-            assert!(!queue.refuses(Priority::of_claim(500, 500), 1));
-            locked.push("honest", Priority::of_claim(500, 500), soon);
+            assert!(queue.refuses_unpaid(3));
+            locked.push("honest", paid(500), soon);
         });
         let counts = queue.with(|queue| (queue.waiting(), queue.trimmed_total()));
         assert_eq!(counts, (POW_QUEUE_MIN, 5));
+        let load = queue.with(|queue| queue.take_load(8, soon));
+        assert_eq!(load.paid_effort_sum, 8 * (POW_QUEUE_MIN as u64 + 1) + 500);
+        assert_eq!(load.backlog, StuckClass::Unpaid, "no effort helps while no client is served");
         assert_eq!(drain(&queue, start + Duration::from_millis(POW_WAIT_MS_MAX + 1)), ["honest"]);
         let counts = queue.with(|queue| (queue.by_age.len(), queue.expired_total));
         assert_eq!(counts, (0, POW_QUEUE_MIN as u64 - 1));
-        assert!(!queue.refuses(Priority::NONE, 1));
+        assert!(!queue.refuses_unpaid(1));
+    }
+
+    #[test]
+    fn a_solution_counts_if_a_descriptor_in_use_may_have_suggested_its_effort() {
+        let queue = SharedEffortQueue::<()>::new(1, 1, clock::now());
+        for (cached, lowest) in [(0, 8), (8, 8), (50, 50), (200, 200), (5000, 200)] {
+            queue.set_cached_effort_min(cached);
+            assert!(queue.counts(lowest) && !queue.counts(lowest - 1), "{cached}");
+        }
     }
 
     /// Returns how many clients of each kind are served in the last of some seconds, with a rate of
@@ -409,8 +452,8 @@ mod tests {
         for tenth in 1..=50 {
             let now = start + Duration::from_millis(100 * tenth);
             queue.with(|queue| {
-                (0..paying / 10).for_each(|_| queue.push(true, Priority::of_claim(8, 8), now));
-                (0..unpaid / 10).for_each(|_| queue.push(false, Priority::NONE, now));
+                (0..paying / 10).for_each(|_| queue.push(true, paid(8), now));
+                (0..unpaid / 10).for_each(|_| queue.push(false, Priority::UNPAID, now));
             });
             served.extend(drain(&queue, now).into_iter().filter(|_| tenth > 40));
             if tenth % 10 == 0 {

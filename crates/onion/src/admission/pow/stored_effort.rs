@@ -3,6 +3,7 @@
 
 use std::io;
 use std::path::Path;
+use std::time::Duration;
 
 use rustbalance_types::file_version;
 use serde::{Deserialize, Serialize};
@@ -20,6 +21,8 @@ pub(super) struct StoredEffort {
     pub(super) held_effort_min: u32,
     /// The time of writing, in minutes since the epoch.
     pub(super) minute: u64,
+    /// When the effort falls unless a flood needs it again, in minutes since the epoch.
+    pub(super) until_minute: Option<u64>,
 }
 
 impl StoredEffort {
@@ -31,6 +34,11 @@ impl StoredEffort {
                 && stored.minute.abs_diff(now_seconds / 60) <= POW_STORED_SECONDS_MAX / 60
         };
         serde_json::from_slice(&text).ok().filter(is_valid).unwrap_or_default()
+    }
+
+    /// Returns how long the effort is still held, if the file says so.
+    pub(super) fn time_left(&self, now_seconds: u64) -> Option<Duration> {
+        Some(Duration::from_secs(self.until_minute?.saturating_mul(60).saturating_sub(now_seconds)))
     }
 
     /// Writes the file, or removes it for effort 0.

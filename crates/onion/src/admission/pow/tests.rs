@@ -183,7 +183,7 @@ fn a_client_reads_the_puzzle_and_the_highest_effort_of_all_nodes() {
 }
 
 #[test]
-fn clients_are_served_by_effort_and_wrong_or_replayed_solutions_are_refused() {
+fn paid_clients_are_served_first_and_wrong_or_replayed_solutions_are_refused() {
     let (period, state) = (keys(), state());
     let mut process = PowProcess::new(&period, state.path());
     let puzzle = process.poll(START);
@@ -199,7 +199,9 @@ fn clients_are_served_by_effort_and_wrong_or_replayed_solutions_are_refused() {
     }
     assert!(matches!(process.accept(5, Some(&high)), Err(IntroductionError::Replay)));
     assert!(process.service.is_busy(), "a drain waits for them");
-    assert_eq!(process.served(), [4, 2, 3, 1], "a client that tries again is served once");
+    let mut served = process.served();
+    served[..3].sort_unstable();
+    assert_eq!(served, [2, 3, 4, 1], "a client that tries again is served once");
     let status = process.pow().status();
     assert_eq!((status.verified_total, status.invalid_total, status.replayed_total), (3, 2, 1));
 }
@@ -226,32 +228,32 @@ fn clients_beyond_the_rate_go_to_another_node_within_that_nodes_rate() {
 fn a_client_that_is_too_old_for_another_node_waits_for_its_turn() {
     let now = clock::now();
     SharedEffortQueue::new(8, 8, now).with(|queue| {
-        (0..2).for_each(|client| queue.push(client, Priority::NONE, now));
+        (0..2).for_each(|client| queue.push(client, Priority::UNPAID, now));
         assert!(queue.pop_referral(0, now).is_some());
         assert!(queue.pop_referral(0, now + Duration::from_secs(11)).is_none());
     });
 }
 
 #[test]
-fn the_effort_of_a_node_that_has_left_falls_in_the_usual_steps() {
+fn the_effort_of_a_node_that_has_left_is_held_for_the_usual_time() {
     let (period, state) = (keys(), state());
     let mut process = PowProcess::new(&period, state.path());
     let [upgraded, dead] = [1, 2].map(|machine| Name32([machine; 32]));
-    process.pow().set_peer_efforts([(upgraded, 500), (dead, 40)].into(), process.now);
+    process.pow().set_peer_efforts([(upgraded, 500), (dead, 200)].into(), process.now);
     for _ in 0..5 {
         process.pow().set_peer_efforts([].into(), process.now);
         process.poll(START);
         assert_eq!(process.pow().suggested_effort(), 500);
     }
     let mut efforts = Vec::new();
-    for _ in 0..600 {
+    for _ in 0..14_600 {
         process.pow().set_peer_efforts([(upgraded, 0)].into(), process.now);
         efforts.push(process.pow().suggested_effort());
         process.poll(START);
     }
-    assert_eq!(efforts[200], 40);
+    assert_eq!(efforts[14_400], 200);
     efforts.dedup();
-    assert_eq!(efforts, [40, 20, 10, 0]);
+    assert_eq!(efforts, [200, 8]);
 }
 
 #[test]
@@ -296,28 +298,26 @@ fn seeds_rotate_before_they_expire_and_an_unknown_one_counts_as_no_solution() {
     process.poll(rotation + POW_SEED_SECONDS);
     assert_eq!(process.effort(&process.solve(&first, 1)), Some(0));
     let locked = PowProcess::new(&period, state.path());
-    locked.accept(1, Some(&locked.solve(&second, 1))).expect("it is queued");
+    locked.accept(1, Some(&locked.solve(&second, 8))).expect("it is queued");
     assert_eq!((locked.served(), locked.pow().status().invalid_total), (vec![1], 1));
 }
 
 #[test]
-fn a_cheap_solution_is_verified_at_its_turn_and_only_then() {
+fn a_cheap_solution_counts_as_none_and_a_paid_one_is_spent_in_a_full_queue_too() {
     let (period, state) = (keys(), state());
     let mut process = PowProcess::new(&period, state.path());
     let puzzle = process.poll(START);
     let [cheap, paid] = [2, 8].map(|effort| process.solve(&puzzle, effort));
-    let forged = claiming(&cheap, 7);
-    for (cookie, proof) in [(1, None), (2, Some(&forged)), (3, Some(&cheap)), (4, Some(&cheap))] {
+    for (cookie, proof) in [(1, None), (2, Some(&claiming(&cheap, 7))), (3, Some(&cheap))] {
         process.accept(cookie, proof).expect("it is queued");
     }
+    let unpaid = process.introduction(4, None);
+    (0..POW_QUEUE_MIN).for_each(|_| process.accept_introduction(&unpaid).expect("it is no error"));
     process.accept(5, Some(&paid)).expect("it is queued");
-    let counts = || {
-        let status = process.pow().status();
-        (status.verified_total, status.invalid_total, status.replayed_total)
-    };
-    assert_eq!(counts(), (1, 0, 0));
-    assert_eq!(process.served(), [5, 3, 1]);
-    assert_eq!(counts(), (2, 1, 1));
+    assert!(matches!(process.accept(6, Some(&paid)), Err(IntroductionError::Replay)));
+    let status = process.pow().status();
+    assert_eq!((status.verified_total, status.invalid_total, status.replayed_total), (1, 0, 1));
+    assert_eq!(process.served(), [5, 2, 3, 4], "the oldest has made room");
 }
 
 #[test]

@@ -56,12 +56,6 @@ impl PowDefence {
         all.iter().copied().filter(|each| now < each.until).reduce(Tightening::strictest)
     }
 
-    /// Returns the effort that shows harm to this process. A tightening makes clients wait, and so
-    /// raises the effort without harm. That rise does not count, and ends with the tightening.
-    pub(crate) fn effort_of_harm(&self) -> u32 {
-        self.effort_of_harm.load(Relaxed)
-    }
-
     /// Ends the tightenings whose time is over.
     pub(super) fn expire_tightening(&self, now: Instant) {
         self.update_tightenings(now, |_| {});
@@ -88,7 +82,7 @@ mod tests {
     use crate::config::PowSettings;
 
     #[test]
-    fn a_tightening_never_loosens_is_no_harm_and_ends_by_itself() {
+    fn a_tightening_never_loosens_and_ends_by_itself() {
         let settings = PowSettings { enabled: true, queue_rate: Some(100), queue_burst: 1000 };
         let pow = PowDefence::new(settings).expect("proof of work is enabled");
         let now = clock::now();
@@ -100,7 +94,7 @@ mod tests {
         assert_eq!(tighten(5000, 1, 10), (100, 8));
         assert_eq!(tighten(20, 300, 60), (20, 300));
         assert_eq!(tighten(50, 100, 90), (20, 300));
-        assert_eq!((pow.suggested_effort(), pow.effort_of_harm()), (300, 0));
+        assert_eq!(pow.suggested_effort(), 300);
         pow.expire_tightening(after(59));
         assert_eq!(pow.queue_rate(), 20);
         pow.expire_tightening(after(60));
@@ -114,7 +108,7 @@ mod tests {
         let now = clock::now();
         SharedEffortQueue::new(100, 1000, now).with(|queue| {
             queue.set_rate_max(Some(5), now);
-            (0..20).for_each(|client| queue.push(client, Priority::NONE, now));
+            (0..20).for_each(|client| queue.push(client, Priority::UNPAID, now));
             assert_eq!(std::iter::from_fn(|| queue.pop(now)).count(), 5);
         });
     }

@@ -4,6 +4,10 @@
 //! A client keeps its descriptor until the seed expires, or until each point has refused it. For
 //! each attempt it solves a puzzle, and waits 4 s at its rendezvous point. C tor then tries again
 //! with the same effort, and arti with a higher one. A client leaves after 60 s.
+//!
+//! One C tor in four is older than 0.4.9.14, and hangs when a point refuses a solution. That share
+//! is an assumption. A real C tor also remembers refusals for two minutes, and the model only for
+//! one visit. `tests/long/pow.rs` compares the rest with a real C tor.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -64,10 +68,22 @@ enum NextStep {
     Retry,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ClientProgram {
+    Arti,
+    CTor,
+    OldCTor,
+}
+
+const PROGRAMS: [ClientProgram; 5] = {
+    use ClientProgram::{Arti, CTor, OldCTor};
+    [Arti, CTor, CTor, CTor, OldCTor]
+};
+
 struct Visit<P> {
     /// The number of a returning client.
     client: Option<usize>,
-    is_arti: bool,
+    program: ClientProgram,
     began: Instant,
     descriptor: Option<Rc<SimulatedDescriptor<P>>>,
     /// The descriptor's points that have not refused.
@@ -139,7 +155,8 @@ impl<P> Population<P> {
         let descriptor = descriptor.filter(|descriptor| now < descriptor.seed_expires);
         let visit = Visit {
             client,
-            is_arti: client.map_or_else(|| rng.random_bool(0.2), |client| client % 5 == 0),
+            program: PROGRAMS
+                [client.unwrap_or_else(|| rng.random_range(0..RETURNING)) % PROGRAMS.len()],
             began: now,
             usable: (0..descriptor.as_ref().map_or(0, |held| held.points.len())).collect(),
             descriptor,
@@ -192,9 +209,12 @@ impl<P> Visit<P> {
                 let solving = (SOLVING * effort).mul_f64(-rng.random_range(1e-9..1.0_f64).ln());
                 (now + solving + round_trip, NextStep::Send { point, effort })
             }
-            NextStep::Send { point, .. } if !service.is_open(&descriptor.points[point], now) => {
+            NextStep::Send { point, effort }
+                if !service.is_open(&descriptor.points[point], now) =>
+            {
                 self.usable.retain(|usable| *usable != point);
-                (now, NextStep::Choose)
+                let hangs = self.program == ClientProgram::OldCTor && effort > 0;
+                (if hangs { now + PATIENCE } else { now }, NextStep::Choose)
             }
             NextStep::Send { point, effort } => {
                 self.attempts += 1;
@@ -212,7 +232,7 @@ impl<P> Visit<P> {
     fn effort(&self, suggested: u32) -> u32 {
         let raise =
             |effort: u32, _| if effort < 1000 { (2 * effort).max(8) } else { effort * 3 / 2 };
-        let raises = if self.is_arti { self.timeouts } else { 0 };
+        let raises = if self.program == ClientProgram::Arti { self.timeouts } else { 0 };
         (0..raises).fold(suggested, raise).min(POW_EFFORT_MAX)
     }
 }

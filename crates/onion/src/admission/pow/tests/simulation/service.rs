@@ -10,6 +10,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use tor_linkspec::RelayIds;
 
 use super::clients::{SimulatedDescriptor, VisitAttempt, VisitedService};
+use super::{FloodedService, PointChanges};
 use crate::admission::pow::effort::EffortControl;
 use crate::admission::pow::nonces::{NonceKey, SpentNonces};
 use crate::admission::pow::queue::{Priority, SharedEffortQueue};
@@ -38,11 +39,9 @@ pub(super) enum Sender {
 }
 
 /// An introduction.
-pub(super) struct SimulatedRequest {
-    pub(super) sender: Sender,
-    pub(super) point: Arc<PointKeys>,
-    pub(super) effort: u32,
-    pub(super) is_solved: bool,
+struct SimulatedRequest {
+    sender: Sender,
+    point: Arc<PointKeys>,
 }
 
 pub(super) struct SimulatedService {
@@ -61,17 +60,17 @@ pub(super) struct SimulatedService {
     uploads: VecDeque<(Instant, Rc<Descriptor>)>,
     accepted: Rc<Descriptor>,
     rng: StdRng,
-    pub(super) rounds: u64,
-    pub(super) renewals: u64,
-    pub(super) new_relays: u64,
+    changes: PointChanges,
 }
 
-impl SimulatedService {
-    pub(super) fn new(now: Instant, seed: u64) -> SimulatedService {
+impl FloodedService for SimulatedService {
+    const NAME: &str = "RustBalance";
+
+    fn new(now: Instant, seed: u64) -> SimulatedService {
         let queue_burst = PowSettings::default().queue_burst;
         let mut service = SimulatedService {
             queue: SharedEffortQueue::new(crate::limits::POW_QUEUE_RATE_DEFAULT, queue_burst, now),
-            effort: EffortControl::new(0, now),
+            effort: EffortControl::default(),
             suggested: 0,
             updated_at: now,
             nonces: SpentNonces::default(),
@@ -87,56 +86,31 @@ impl SimulatedService {
                 seed_expires: now,
             }),
             rng: StdRng::seed_from_u64(seed),
-            rounds: 0,
-            renewals: 0,
-            new_relays: 0,
+            changes: PointChanges::default(),
         };
         service.slots = (0..INTRO_POINTS_DEFAULT).map(|_| (service.new_point(now), None)).collect();
         service.accepted = service.build_descriptor();
         service
     }
 
-    /// So many introductions of the attacker come.
-    pub(super) fn flood(&mut self, count: u64, effort: u32, is_solved: bool, now: Instant) {
-        let priority = Priority::of_claim(effort, self.suggested);
+    fn flood(&mut self, count: u64, effort: u32, is_solved: bool, now: Instant) {
+        let is_paid = self.queue.counts(effort);
         for left in (1..=count).rev() {
             // Where one is refused, so are the others.
-            if self.queue.refuses(priority, left) || priority.is_paid() && !is_solved {
+            if is_paid && !is_solved || !is_paid && self.queue.refuses_unpaid(left) {
                 return;
             }
             let points = &self.accepted.points;
             let point = Arc::clone(&points[self.rng.random_range(0..points.len())]);
-            self.introduce(
-                SimulatedRequest { sender: Sender::Attacker, point, effort, is_solved },
-                now,
-            );
+            self.introduce(SimulatedRequest { sender: Sender::Attacker, point }, effort, now);
         }
     }
 
-    /// As `PowDefence::admit` and `enqueue`.
-    pub(super) fn introduce(&mut self, request: SimulatedRequest, now: Instant) {
-        let priority = Priority::of_claim(request.effort, self.suggested);
-        if !request.point.has_ended(now)
-            && !self.queue.refuses(priority, 1)
-            && (!priority.is_paid() || self.verify(&request))
-        {
-            self.queue.with(|queue| queue.push(request, priority, now));
-        }
-    }
-
-    /// Runs the service until `now`; returns the senders whose rendezvous begins.
-    pub(super) fn step(&mut self, now: Instant) -> Vec<Sender> {
+    fn step(&mut self, now: Instant) -> Vec<Sender> {
         let mut served = Vec::new();
-        while let Some((request, priority)) = self.queue.with(|queue| queue.pop(now)) {
-            let is_right = priority.is_paid() || request.effort == 0 || self.verify(&request);
-            if !priority.is_paid() {
-                let proved = if is_right { request.effort } else { 0 };
-                self.queue.with(|queue| queue.note_unpaid(proved));
-            }
-            if is_right {
-                request.point.count_introduction();
-                served.push(request.sender);
-            }
+        while let Some(request) = self.queue.with(|queue| queue.pop(now)) {
+            request.point.count_introduction();
+            served.push(request.sender);
         }
         self.keep_points(now);
         self.publish(now);
@@ -146,9 +120,27 @@ impl SimulatedService {
         served
     }
 
-    fn verify(&mut self, request: &SimulatedRequest) -> bool {
-        self.nonces.unwritten.clear();
-        request.is_solved && self.nonces.spend(NonceKey::new(self.rng.random(), request.effort))
+    fn changes(&self) -> PointChanges {
+        self.changes
+    }
+}
+
+impl SimulatedService {
+    /// As `PowDefence::admit` and `enqueue`, for a solution that is right.
+    fn introduce(&mut self, request: SimulatedRequest, effort: u32, now: Instant) {
+        if request.point.has_ended(now) {
+            return;
+        }
+        let priority = if self.queue.counts(effort) {
+            self.nonces.unwritten.clear();
+            let is_new = self.nonces.spend(NonceKey::new(self.rng.random(), effort));
+            is_new.then(|| Priority::draw(effort, &mut self.rng))
+        } else {
+            (!self.queue.refuses_unpaid(1)).then_some(Priority::UNPAID)
+        };
+        if let Some(priority) = priority {
+            self.queue.with(|queue| queue.push(request, priority, now));
+        }
     }
 
     /// As `FloodControl::poll`.
@@ -161,21 +153,17 @@ impl SimulatedService {
             self.store.end_superseded(now);
         }
         let load = self.queue.with(|queue| queue.take_load(self.suggested, now));
-        let suggested = self.effort.update(self.suggested, load, now);
+        let suggested = self.effort.update(load, now);
         if std::mem::replace(&mut self.suggested, suggested) != suggested {
             self.pacing.want_for_access(now);
         }
         let can_renew = superseded.is_empty() && self.uploads.is_empty();
-        let signs = FloodSigns {
-            suggested,
-            stuck_effort_max: load.stuck_effort_max,
-            can_renew,
-            swapped_at: None,
-        };
+        let signs = FloodSigns { suggested, backlog: load.backlog, can_renew, swapped_at: None };
         if self.renewal.is_due(signs, now) {
             self.store.supersede();
-            self.renewals += 1;
+            self.changes.renewals += 1;
         }
+        self.queue.set_cached_effort_min(self.renewal.cached_effort_min);
     }
 
     /// Gives superseded and worn points successors. The old ones linger.
@@ -185,7 +173,7 @@ impl SimulatedService {
             if (point.is_superseded() || point.keys.introductions_left() == 0)
                 && *successor_at.get_or_insert(now + ESTABLISHING) <= now
             {
-                self.new_relays += u64::from(!point.is_superseded());
+                self.changes.new_relays += u64::from(!point.is_superseded());
                 self.slots[slot] = (self.new_point(now), None);
                 self.pacing.want_for_access(now);
             }
@@ -199,7 +187,7 @@ impl SimulatedService {
             self.pacing.want(now);
         }
         if self.pacing.take(now) {
-            self.rounds += 1;
+            self.changes.uploads += 1;
             self.uploads.push_back((now + UPLOADING, self.build_descriptor()));
         }
         while self.uploads.front().is_some_and(|(arrives, _)| *arrives <= now) {
@@ -236,6 +224,6 @@ impl VisitedService for SimulatedService {
     fn visit(&mut self, attempt: VisitAttempt, point: &Self::Point, effort: u32, now: Instant) {
         let sender = Sender::Honest(attempt);
         let point = Arc::clone(point);
-        self.introduce(SimulatedRequest { sender, point, effort, is_solved: true }, now);
+        self.introduce(SimulatedRequest { sender, point }, effort, now);
     }
 }

@@ -87,7 +87,7 @@ impl SimulatedNode {
             swapped_at: None,
             overload: None,
             queue: SharedEffortQueue::new(rate, rate * POW_QUEUE_BURST_SECONDS, now),
-            effort: EffortControl::new(0, now),
+            effort: EffortControl::default(),
             own_effort: 0,
             others_effort: 0,
             peer_efforts: PeerEfforts::default(),
@@ -98,10 +98,12 @@ impl SimulatedNode {
 
     /// A new process takes over the points, the effort and the baseline.
     pub(super) fn restart(&mut self, now: Instant) {
+        let mut effort = EffortControl::default();
+        effort.adopt(self.own_effort, Some(self.effort.time_left(now)), now);
         *self = SimulatedNode {
             open: self.open.clone(),
             detector: Detector::new(self.detector.baseline()),
-            effort: EffortControl::new(self.own_effort, now),
+            effort,
             own_effort: self.own_effort,
             renewal: PointRenewal::new(self.renewal.cached_effort_min),
             ..SimulatedNode::new(now)
@@ -172,29 +174,38 @@ impl SimulatedNode {
     }
 
     /// Queues so many introductions for proof of work.
-    pub(super) fn enqueue(&self, sender: Sender, effort: u32, count: u64, now: Instant) {
-        let priority = Priority::of_claim(effort, self.suggested_effort());
+    pub(super) fn enqueue(
+        &self,
+        sender: Sender,
+        effort: u32,
+        count: u64,
+        now: Instant,
+        rng: &mut StdRng,
+    ) {
+        let is_paid = self.queue.counts(effort);
         for left in (1..=count).rev() {
-            if self.queue.refuses(priority, left) {
+            if !is_paid && self.queue.refuses_unpaid(left) {
                 return;
             }
+            let priority = if is_paid { Priority::draw(effort, rng) } else { Priority::UNPAID };
             self.queue.with(|queue| queue.push(sender, priority, now));
         }
     }
 
     pub(super) fn update_effort(&mut self, now: Instant) {
         let load = self.queue.with(|queue| queue.take_load(self.suggested_effort(), now));
-        self.effort.adopt(self.peer_efforts.take_departed(now), now);
-        self.own_effort = self.effort.update(self.suggested_effort(), load, now);
+        self.effort.adopt(self.peer_efforts.take_departed(now), None, now);
+        self.own_effort = self.effort.update(load, now);
         let signs = FloodSigns {
             suggested: self.suggested_effort(),
-            stuck_effort_max: load.stuck_effort_max,
+            backlog: load.backlog,
             can_renew: self.open.len() == 1 && self.established_at.is_none(),
             swapped_at: self.swapped_at,
         };
         if self.renewal.is_due(signs, now) {
             self.established_at = Some(now + ESTABLISHING);
         }
+        self.queue.set_cached_effort_min(self.renewal.cached_effort_min);
     }
 
     /// The work of one second. `listed` is this node's set of points at the HSDirs.

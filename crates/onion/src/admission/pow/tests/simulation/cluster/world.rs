@@ -118,13 +118,13 @@ impl SimulatedCluster {
         let mut served = Vec::new();
         for (node, count) in self.nodes.iter_mut().zip(flood) {
             let before = self.rng.random_range(0..=*count);
-            node.enqueue(Sender::Attacker, content.effort(), before, now);
+            node.enqueue(Sender::Attacker, content.effort(), before, now, &mut self.rng);
             for (sender, effort) in std::mem::take(&mut node.visitors) {
-                node.enqueue(sender, effort, 1, now);
+                node.enqueue(sender, effort, 1, now, &mut self.rng);
             }
-            node.enqueue(Sender::Attacker, content.effort(), count - before, now);
+            node.enqueue(Sender::Attacker, content.effort(), count - before, now, &mut self.rng);
             while node.presence != Presence::Dead
-                && let Some((sender, _)) = node.queue.with(|queue| queue.pop(now))
+                && let Some(sender) = node.queue.with(|queue| queue.pop(now))
             {
                 match (sender, content) {
                     (Sender::Attacker, Content::Hostile { .. }) => node.counts.failed += 1,
@@ -134,7 +134,7 @@ impl SimulatedCluster {
             }
         }
         for node in self.nodes.iter().filter(|node| node.presence == Presence::Member) {
-            while let Some((sender, _)) = node.queue.with(|queue| queue.pop_referral(0, now)) {
+            while let Some(sender) = node.queue.with(|queue| queue.pop_referral(0, now)) {
                 let mut takers = self.nodes.iter().filter(|other| other.offers_points());
                 if !takers.any(|other| other.queue.with(|queue| queue.take_spare_turn(now))) {
                     node.queue.with(|queue| queue.note_referral_refused(now));
