@@ -379,6 +379,7 @@ impl ServiceWatch {
             let counters = &local.counters;
             counters.rendezvous_failed_total().saturating_sub(counters.rendezvous_shed_total())
         });
+        let suggested_effort = service.service.pow.as_ref().map(|pow| pow.suggested_effort());
         let handles = cores.group.cores();
         for (local, detector) in &mut self.detectors {
             let counters = &local.counters;
@@ -394,6 +395,7 @@ impl ServiceWatch {
                 dropped: counters.queue_full_total(),
                 waiting: counters.introductions_waiting() + local.rendezvous_waiting() as u64,
                 busy: handle.and_then(|handle| handle.cpu_time()).unwrap_or_default(),
+                suggested_effort,
             };
             let before = detector.is_flooded();
             detector.note_role(local.role(), service.peer_state.standing());

@@ -250,7 +250,7 @@ impl PowDefence {
     }
 
     /// The effort that descriptors suggest: the highest that this process or another node needs.
-    pub(crate) fn suggested_effort(&self) -> u32 {
+    pub fn suggested_effort(&self) -> u32 {
         self.own_effort().max(self.others_effort.load(Relaxed))
     }
 

@@ -1,7 +1,10 @@
 //! Detects a flood: an instance gets far more introductions than usual, *and* they do harm. The
 //! usual rate is called the *baseline*. *Harm* means invalid, waiting or dropped introductions,
 //! failing rendezvous, or an overloaded core with growing queues. The queue of proof of work does
-//! not count: a puzzle that works needs no second defence.
+//! not count: a puzzle that works needs no second defence. Nor do the failing rendezvous that it
+//! lets through, or invalid introductions while it suggests an effort. A returning client then
+//! solves a puzzle for each point that a swap has closed, and an old C tor hangs at the first one.
+//! So a swap would cost more visitors than such a flood does.
 //!
 //! Many clients alone are not a flood. Harm at a usual rate is a fault, which `node::health`
 //! handles. `node::hydra` polls one [`Detector`] for each instance.
@@ -38,6 +41,8 @@ pub struct Counts {
     pub waiting: u64,
     /// CPU time of the instance's core.
     pub busy: Duration,
+    /// The effort that descriptors suggest now; `None` for a service without proof of work.
+    pub suggested_effort: Option<u32>,
 }
 
 /// The counters at one poll.
@@ -217,8 +222,10 @@ fn has_harmed(from: &Counts, to: &Counts, window: Duration, rules: &HydraConfig)
     let are_rendezvous_failing =
         tried >= u64::from(rules.rendezvous_floor) && is_harmful(failed, tried);
     let is_dropping = delta(|counts| counts.dropped) > 0;
-    are_many_useless
-        || (introductions >= introductions_min && are_rendezvous_failing)
+    (are_many_useless && to.suggested_effort.is_none_or(|effort| effort == 0))
+        || (introductions >= introductions_min
+            && are_rendezvous_failing
+            && to.suggested_effort.is_none())
         || are_many_waiting
         || is_dropping
         || (is_overloaded && is_queue_growing)

@@ -11,7 +11,9 @@
 //! it is about to give up.
 //!
 //! In a cluster, clients that wait beyond the rate are *referred* to other nodes, and count against
-//! the rate of the node that takes them. Once descriptors suggest an effort, only paid clients are.
+//! the rate of the node that takes them. Once descriptors suggest an effort, an unpaid client needs
+//! an unpaid turn of this node as well. So an unpaid flood gains nothing from the other nodes, and
+//! a flood that pays for all turns of one node does not shut that node's unpaid clients out.
 //!
 //! A *turn* is one token of a rate limit: it lets one client leave. An atomic says whether the
 //! queue is full, so cores refuse an unpaid flood without taking the lock.
@@ -219,8 +221,11 @@ impl<T> EffortQueue<T> {
         if has_waited(*arrived, REFERRAL_AGE_MS_MAX / 2, now) {
             return None;
         }
-        let is_worth_a_turn = highest.is_paid() || !self.is_effort_suggested;
-        (is_worth_a_turn && self.rate_max.is_none()).then_some(self.refers_from)
+        let mut at = self.refers_from;
+        if self.needs_unpaid_turn(*highest) {
+            at = at.max(self.unpaid_turns.next_token_at(now));
+        }
+        self.rate_max.is_none().then_some(at)
     }
 
     /// Returns the next client for another node, while so many are `pending` already. Refused
@@ -232,7 +237,16 @@ impl<T> EffortQueue<T> {
             return None;
         }
         self.load.allowed_by_rate += 1;
-        Some(self.remove_best(now)?.0)
+        let (client, priority) = self.remove_best(now)?;
+        if self.needs_unpaid_turn(priority) {
+            self.unpaid_turns.reserve(now);
+        }
+        Some(client)
+    }
+
+    /// Whether a client's referral counts against this node's rate of unpaid clients.
+    fn needs_unpaid_turn(&self, priority: Priority) -> bool {
+        self.is_effort_suggested && !priority.is_paid()
     }
 
     /// Records that no node has taken a referred client, so that this node serves it.
@@ -439,6 +453,21 @@ mod tests {
         for (cached, lowest) in [(0, 8), (8, 8), (50, 50), (200, 200), (5000, 200)] {
             queue.set_cached_effort_min(cached);
             assert!(queue.counts(lowest) && !queue.counts(lowest - 1), "{cached}");
+        }
+    }
+
+    #[test]
+    fn with_an_effort_unpaid_clients_are_referred_only_within_this_nodes_unpaid_rate() {
+        for (suggested, referred) in [(0, 500), (8, 20)] {
+            let start = clock::now();
+            let now = start + Duration::from_secs(1);
+            SharedEffortQueue::new(100, 100, start).with(|queue| {
+                (0..100).for_each(|_| queue.push(true, paid(8), start));
+                (0..500).for_each(|_| queue.push(false, Priority::UNPAID, start));
+                queue.take_load(suggested, now);
+                assert_eq!(std::iter::from_fn(|| queue.pop(now)).collect::<Vec<_>>(), [true; 100]);
+                assert_eq!(std::iter::from_fn(|| queue.pop_referral(0, now)).count(), referred);
+            });
         }
     }
 

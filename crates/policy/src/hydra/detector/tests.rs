@@ -229,6 +229,23 @@ fn what_is_usual_is_known_from_the_instance_whose_place_is_taken() {
 }
 
 #[test]
+fn with_proof_of_work_failing_rendezvous_are_no_harm_and_with_an_effort_only_overload_is() {
+    let many = Second { introductions: 100, ..Second::default() };
+    for (second, are_floods) in [
+        (Second { failed: 100, ..many }, [true, false, false]),
+        (Second { useless: 100, ..many }, [true, true, false]),
+        (Second { dropped: 1, ..many }, [true, true, true]),
+    ] {
+        let found = [None, Some(0), Some(8)].map(|effort| {
+            let mut instance = Instance::new(0.0);
+            instance.counts.suggested_effort = effort;
+            instance.flooded_after(second).is_some()
+        });
+        assert_eq!(found, are_floods, "{second:?}");
+    }
+}
+
+#[test]
 fn hours_in_which_no_client_can_be_served_are_no_flood() {
     let mut instance = Instance::new(100.0);
     let outage = Second { introductions: 100, failed: 100, ..Second::default() };

@@ -84,6 +84,7 @@ struct Visit<P> {
     /// The number of a returning client.
     client: Option<usize>,
     program: ClientProgram,
+    has_solver: bool,
     began: Instant,
     descriptor: Option<Rc<SimulatedDescriptor<P>>>,
     /// The descriptor's points that have not refused.
@@ -97,6 +98,8 @@ struct Visit<P> {
 
 pub(super) struct Population<P> {
     visits_per_second: f64,
+    /// If not, all clients are built without the solver.
+    pub(super) has_solvers: bool,
     /// The descriptor of each returning client.
     held: Vec<Option<Rc<SimulatedDescriptor<P>>>>,
     visits: BTreeMap<u64, Visit<P>>,
@@ -111,6 +114,7 @@ impl<P> Population<P> {
         let held = vec![None; RETURNING];
         Population {
             visits_per_second,
+            has_solvers: true,
             held,
             visits: BTreeMap::new(),
             visits_total: 0,
@@ -157,6 +161,7 @@ impl<P> Population<P> {
             client,
             program: PROGRAMS
                 [client.unwrap_or_else(|| rng.random_range(0..RETURNING)) % PROGRAMS.len()],
+            has_solver: self.has_solvers,
             began: now,
             usable: (0..descriptor.as_ref().map_or(0, |held| held.points.len())).collect(),
             descriptor,
@@ -204,7 +209,7 @@ impl<P> Visit<P> {
         match self.next.1 {
             NextStep::Choose => {
                 let point = self.usable[rng.random_range(0..self.usable.len())];
-                let effort = self.effort(descriptor.effort);
+                let effort = if self.has_solver { self.effort(descriptor.effort) } else { 0 };
                 // The number of tries of a solver is exponentially distributed.
                 let solving = (SOLVING * effort).mul_f64(-rng.random_range(1e-9..1.0_f64).ln());
                 (now + solving + round_trip, NextStep::Send { point, effort })

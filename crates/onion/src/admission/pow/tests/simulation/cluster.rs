@@ -2,8 +2,8 @@
 //!
 //! The detector, the swaps, the scheduler, the queues with their referrals, the efforts, the
 //! renewals and the pacing are the real ones. A node has a fifth of a real one's default rate. Raft
-//! commits at once, and circuits are only times. In each flood a node is upgraded, one
-//! dies as the publisher, and one is cut off; Roulette draws every five minutes.
+//! commits at once, and circuits are only times. Unless a case says otherwise, a node is upgraded
+//! in each flood, one dies as the publisher, and one is cut off. Roulette draws every five minutes.
 //!
 //! With `RUSTBALANCE_TEST_SEEDS`, further clusters run, and each case once for every 30 seeds.
 
@@ -49,6 +49,11 @@ struct FloodCase {
     shape: ClusterShape,
     aim: Aim,
     has_puzzle: bool,
+    /// Whether the visitors can solve the puzzle.
+    has_solvers: bool,
+    /// Whether the busiest node is upgraded, cut off and killed. With Roulette, each of these hits
+    /// three times as many visitors as without.
+    has_failures: bool,
     seconds: u64,
 }
 
@@ -65,6 +70,11 @@ struct ClusterOutcome {
 }
 
 impl FloodCase {
+    fn new(shape: ClusterShape, aim: Aim, has_puzzle: bool) -> FloodCase {
+        let seconds = FLOOD_SECONDS;
+        FloodCase { shape, aim, has_puzzle, has_solvers: true, has_failures: true, seconds }
+    }
+
     fn cluster(self, is_auto: bool, seed: u64, now: Instant) -> SimulatedCluster {
         let (size, level, standby) = match self.shape {
             ClusterShape::Roulette(size) => (size, RouletteLevel::Calm, 1),
@@ -110,6 +120,7 @@ impl FloodCase {
         let mut cluster = self.cluster(is_auto, seed, now);
         let mut population =
             Population::new(VISITS_PER_SECOND, now + Duration::from_secs(CALM_SECONDS));
+        population.has_solvers = self.has_solvers;
         let mut flood = None;
         let mut rates = vec![0; cluster.nodes.len()];
         let mut outcome = ClusterOutcome::default();
@@ -119,7 +130,9 @@ impl FloodCase {
             if let Some(second) = second.checked_sub(CALM_SECONDS) {
                 let flood = flood.get_or_insert_with(|| SimulatedFlood::new(self.aim, &cluster));
                 rates = flood.poll(&cluster, second, now);
-                disturb(&mut cluster, second, now);
+                if self.has_failures {
+                    disturb(&mut cluster, second, now);
+                }
             }
             let is_flooded = self.aim != Aim::Surge && rates.iter().any(|rate| *rate > 0);
             outcome.has_dropped_puzzle |=
@@ -184,13 +197,13 @@ fn compare(has_puzzle: bool) {
     use Aim::{AllNodes, Following, OldDescriptor, OneNode, Surge};
     let mut shapes = vec![ClusterShape::Roulette(3)];
     if setting("RUSTBALANCE_TEST_SEEDS").is_some() {
-        shapes.extend([ClusterShape::Roulette(6), ClusterShape::Standby]);
+        shapes.extend([ClusterShape::Roulette(6), ClusterShape::Standby, ClusterShape::Plain(3)]);
     }
     let mut worse = Vec::new();
     for shape in shapes {
-        let paying = Aim::Paying { cores: 15 };
+        let paying = Aim::Paying { cores: 100 };
         for aim in [OneNode, OldDescriptor, Following(5), Following(60), AllNodes, Surge, paying] {
-            let case = FloodCase { shape, aim, has_puzzle, seconds: FLOOD_SECONDS };
+            let case = FloodCase::new(shape, aim, has_puzzle);
             let [manual, auto] = [false, true].map(|is_auto| case.served_percent(is_auto));
             println!("{case:?}: manual serves {manual:.1} %, auto {auto:.1} %");
             worse.extend((auto < manual - 1.0).then_some(case));
@@ -212,19 +225,43 @@ fn with_the_puzzle_auto_serves_as_many_as_manual() {
 #[test]
 fn only_auto_escapes_a_flood_that_overwhelms_one_node_and_stays_on_the_old_descriptor() {
     let shape = ClusterShape::Roulette(3);
-    let case = FloodCase { shape, aim: Aim::OldDescriptor, has_puzzle: false, seconds: 120 };
+    let case = FloodCase { seconds: 120, ..FloodCase::new(shape, Aim::OldDescriptor, false) };
     let [manual, auto] = [false, true].map(|is_auto| case.served_percent(is_auto));
     println!("in the first two minutes, manual serves {manual:.1} %, auto {auto:.1} %");
     assert!(manual < 95.0 && auto >= 95.0);
 }
 
-#[test]
-fn pulses_that_only_cause_swaps_cost_hardly_a_visitor() {
-    let shape = ClusterShape::Roulette(3);
-    let case = FloodCase { shape, aim: Aim::Pulses, has_puzzle: false, seconds: FLOOD_SECONDS };
-    assert!(case.run(true, 1).swaps > 0, "the pulses are too weak");
+/// Returns the percentages of visitors who are served without Hydra and Roulette, and with both.
+fn plain_and_defended(case: FloodCase) -> [f64; 2] {
     let plain = FloodCase { shape: ClusterShape::Plain(3), ..case }.served_percent(false);
     let defended = case.served_percent(true);
-    println!("without Hydra and Roulette {plain:.1} % are served, with them {defended:.1} %");
+    println!("{case:?}: {plain:.1} % without Hydra and Roulette, {defended:.1} % with them");
+    [plain, defended]
+}
+
+#[test]
+fn pulses_that_only_cause_swaps_cost_hardly_a_visitor() {
+    let case = FloodCase::new(ClusterShape::Roulette(3), Aim::Pulses, false);
+    assert!(case.run(true, 1).swaps > 0, "the pulses are too weak");
+    let [plain, defended] = plain_and_defended(case);
     assert!(defended >= plain - 1.0);
+}
+
+/// With 70 and 100 cores, the flood pays for all turns of one node, but not for those of three.
+#[test]
+fn in_a_flood_that_pays_and_follows_hydra_and_roulette_serve_as_many_as_a_plain_cluster() {
+    for (cores, has_solvers) in [(15, true), (100, true), (300, true), (70, false), (100, false)] {
+        let case = FloodCase::new(ClusterShape::Roulette(3), Aim::Paying { cores }, true);
+        let [plain, defended] =
+            plain_and_defended(FloodCase { has_solvers, has_failures: false, ..case });
+        assert!(defended >= plain - 0.5);
+    }
+}
+
+#[test]
+fn while_visitors_pay_for_each_closed_point_pulses_cause_no_swap() {
+    let case = FloodCase::new(ClusterShape::Roulette(6), Aim::PayingThenPulses, true);
+    let [manual, auto] = [false, true].map(|is_auto| case.run(is_auto, 1));
+    println!("manual: {manual:?}\nauto: {auto:?}");
+    assert!(auto.swaps == 0 && auto.served_in_30_s_percent >= manual.served_in_30_s_percent);
 }

@@ -40,8 +40,10 @@ pub(super) enum Aim {
     /// The points of the latest descriptor, with all the solutions that so many cores find. Each is
     /// just above the descriptor's effort.
     Paying { cores: u64 },
-    /// One node of the latest descriptor, with the least traffic that makes Hydra swap it.
+    /// The nodes of the latest descriptor, with the least traffic that makes Hydra swap them.
     Pulses,
+    /// A minute of `Paying`, which raises the effort, and then `Pulses`.
+    PayingThenPulses,
 }
 
 /// The kind of a flood's introductions.
@@ -82,7 +84,6 @@ impl SimulatedFlood {
         };
         let content = match aim {
             Aim::Surge => Content::Genuine { effort: 0 },
-            Aim::Pulses => Content::Invalid,
             _ => Content::Hostile { effort: 0 },
         };
         SimulatedFlood { aim, targets, content }
@@ -98,7 +99,12 @@ impl SimulatedFlood {
         self.targets.retain(|point| cluster.is_open(point, now));
         let listed = cluster.descriptor().points.iter().copied();
         let listed = listed.filter(|point| cluster.is_open(point, now));
-        match self.aim {
+        let aim = match self.aim {
+            Aim::PayingThenPulses if second < 60 => Aim::Paying { cores: 100 },
+            Aim::PayingThenPulses => Aim::Pulses,
+            aim => aim,
+        };
+        match aim {
             Aim::Following(pause) if second.is_multiple_of(pause) => {
                 self.targets = listed.collect()
             }
@@ -114,19 +120,20 @@ impl SimulatedFlood {
                 self.content = Content::Hostile { effort };
             }
             Aim::Pulses if second.is_multiple_of(PULSE_PERIOD_SECONDS) => {
-                self.targets = listed.take(1).collect();
+                self.targets = listed.collect();
+                self.content = Content::Invalid;
             }
-            Aim::Pulses if second % PULSE_PERIOD_SECONDS == PULSE_SECONDS => self.targets.clear(),
+            Aim::Pulses if second % PULSE_PERIOD_SECONDS >= PULSE_SECONDS => self.targets.clear(),
             _ => {}
         }
         let size = cluster.nodes.len();
         let effort = u64::from(self.content.effort());
-        let rate = match self.aim {
+        let rate = match aim {
             Aim::Surge => {
                 size as u64 * RENDEZVOUS_PER_SECOND * SURGE_EFFORT / SURGE_EFFORT.max(effort)
             }
             Aim::Paying { cores } => UNPAID_RATE.min(cores * CORE_EFFORT / effort),
-            Aim::Pulses => PULSE_RATE,
+            Aim::Pulses => PULSE_RATE * self.targets.len() as u64,
             _ => UNPAID_RATE,
         };
         let mut counts = vec![0; size];

@@ -170,6 +170,7 @@ impl SimulatedCluster {
             if self.has_puzzle && second.is_multiple_of(POW_UPDATE_SECONDS) {
                 node.update_effort(now);
             }
+            node.counts.suggested_effort = self.has_puzzle.then(|| node.suggested_effort());
             node.poll(listed.map(|point| point.number), now);
         }
         if now >= self.led_from {
