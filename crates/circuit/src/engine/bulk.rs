@@ -76,6 +76,11 @@ impl BulkQueue {
         self.shares.is_some()
     }
 
+    /// Whether another service than this one waits for a turn.
+    pub(super) fn has_other_service(&self, service: ServiceKey) -> bool {
+        self.shares.iter().flat_map(|shares| &shares.turns).any(|other| *other != service)
+    }
+
     /// Lets the circuits take turns, whatever their services.
     pub(super) fn share_by_circuit(&mut self) {
         if let Some(shares) = self.shares.take() {

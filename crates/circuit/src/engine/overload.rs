@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use super::{EngineLink, NativeEngine, client};
+use super::{NativeEngine, client};
 use crate::answer::{AnswerStage, CircuitPreference, ServiceKey};
 use crate::circuit::Client;
 use crate::event::{CircuitKey, EngineEvent, LinkKey};
@@ -42,19 +42,19 @@ pub(super) struct BuildAllowance {
 
 impl NativeEngine {
     /// Whether to build a circuit for a new client of `service`. While that service is overloaded
-    /// on a congested link, its builds get only a part of what is sent. A refusal counts as an
-    /// abandoned answer. The caller should ask only if none of its guards has room.
+    /// on a link that is congested, or for which another service waits, its builds get only a part
+    /// of what is sent. A refusal counts as an abandoned answer. The caller should ask only if none
+    /// of its guards has room.
     pub fn admit_client(&mut self, service: ServiceKey, now: Instant) -> bool {
         // A link that has sent nothing since has had no further review.
         let is_recent = |due_at| now < due_at + Duration::from_millis(limits::REVIEW_MS);
         let mut refusing_link = None;
         for key in &self.overloaded_links {
             let has_cells = self.has_cells(*key);
-            let Some(EngineLink { review, build_allowance, .. }) = self.links.get_mut(key.0) else {
-                continue;
-            };
-            if has_cells && review.is_congested && review.due_at.is_some_and(is_recent) {
-                match build_allowance.claim(service) {
+            let Some(link) = self.links.get_mut(key.0) else { continue };
+            let is_needed = link.review.is_congested || link.bulk.has_other_service(service);
+            if has_cells && is_needed && link.review.due_at.is_some_and(is_recent) {
+                match link.build_allowance.claim(service) {
                     Some(true) => return true,
                     Some(false) => refusing_link = Some(*key),
                     None => {}
