@@ -141,15 +141,18 @@ fn an_arti_client_that_cancels_requests_keeps_its_circuit() {
     let after = |seconds| start + Duration::from_secs(seconds);
     std::thread::scope(|scope| {
         for stream in downloads {
-            let mut stream = LeavingStream(stream, after(70));
+            let mut stream = LeavingStream(stream, after(110));
             scope.spawn(move || pattern::fetch(&mut stream, ENDLESS_BYTES));
         }
+        // The link takes much before it has measured its new rate, and no engine can drop those
+        // cells. They have left when a reply has come from behind them.
         last_for(10);
-        for (mut stream, second) in cancelled.into_iter().zip([25, 32, 39]) {
-            stream.leaves_at = after(second);
+        kept.leaves_at = after(300);
+        pattern::fetch(&mut kept, 100).expect("the circuit works before any cancel");
+        for (mut stream, seconds) in cancelled.into_iter().zip([15, 22, 29]) {
+            stream.leaves_at = clock::now() + Duration::from_secs(seconds);
             scope.spawn(move || pattern::fetch(&mut stream, ENDLESS_BYTES));
         }
-        kept.leaves_at = after(180);
         pattern::fetch(&mut kept, PAGE_BYTES).expect("the other request is answered");
     });
     assert!(site.service.status()["answers_abandoned_total"].as_u64() > Some(0));
