@@ -52,8 +52,8 @@ fn known_loads(cores: u64) -> Vec<Vec<Pulses>> {
 fn renewals_and_lots(budget: u64) -> Vec<Pulses> {
     let burst = Pulses { period: SEED, length: 10 * SECOND, rate: 1000, ..SOLVED };
     vec![
-        Pulses { suggested_max: 0, length: 900 * SECOND, ..Pulses::STEADY },
-        Pulses { suggested_max: POW_EFFORT_MIN, delay: 6900 * SECOND, effort: 8, ..burst },
+        Pulses { suggested_max: 0, length: 420 * SECOND, ..Pulses::STEADY },
+        Pulses { suggested_max: POW_EFFORT_MIN, delay: 7700 * SECOND, effort: 8, ..burst },
         Pulses { period: 600 * SECOND, length: budget / 50, rate: 300, effort: 1000, ..SOLVED },
     ]
 }
