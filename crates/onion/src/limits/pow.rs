@@ -95,6 +95,9 @@ pub(crate) const POW_HOLD_UNPAID_SECONDS: u64 = 60;
 /// harms clients for up to a seed's lifetime. So this is twice that lifetime.
 pub(crate) const POW_HOLD_PAID_SECONDS: u64 = 4 * 3600;
 
+/// The same for an effort above 8 that is taken over from a node which has left.
+pub(crate) const POW_HOLD_ADOPTED_SECONDS: u64 = 15 * 60;
+
 /// A flood has *returned* if it comes within this time after the effort fell.
 pub(crate) const POW_FLOOD_MEMORY_SECONDS: u64 = 2 * 3600;
 

@@ -24,7 +24,7 @@ use rustbalance_types::timers::shortened;
 
 use crate::limits::{
     POW_AVERAGE_SECONDS, POW_EFFORT_BEARABLE_MAX, POW_EFFORT_MAX, POW_EFFORT_MIN, POW_EFFORT_PAID,
-    POW_FLOOD_MEMORY_SECONDS, POW_HOLD_PAID_SECONDS, POW_HOLD_SECONDS_MAX, POW_HOLD_UNPAID_SECONDS,
+    POW_FLOOD_MEMORY_SECONDS, POW_HOLD_ADOPTED_SECONDS, POW_HOLD_PAID_SECONDS, POW_HOLD_SECONDS_MAX, POW_HOLD_UNPAID_SECONDS,
     POW_RECENT_AVERAGE_SECONDS,
 };
 
@@ -135,7 +135,7 @@ impl Default for EffortControl {
 
 impl EffortControl {
     /// Raises the effort to that of an earlier process, or of a node that has left. It is held for
-    /// `time_left` if that is known, or else as after a first flood.
+    /// `time_left` if that is known, or else only for minutes: it may be that of a tightening.
     pub(super) fn adopt(&mut self, effort: u32, time_left: Option<Duration>, now: Instant) {
         if effort <= self.effort(now) {
             return;
@@ -148,7 +148,8 @@ impl EffortControl {
             self.price = self.price.max(effort.into());
             self.recent_price = self.recent_price.max(effort.into());
         }
-        let length = time_left.unwrap_or(hold.length_min).clamp(shortest, longest_hold());
+        let adopted = shortened(Duration::from_secs(POW_HOLD_ADOPTED_SECONDS)).min(hold.length_min);
+        let length = time_left.unwrap_or(adopted).clamp(shortest, longest_hold());
         hold.span = Some((now, now + length));
     }
 
@@ -172,10 +173,21 @@ impl EffortControl {
         }
         // A backlog that is gone at every second update costs a client one attempt at most.
         let lasting = std::mem::replace(&mut self.backlog, load.backlog).min(load.backlog);
-        if lasting == StuckClass::Paid || self.effort(now) > POW_EFFORT_PAID {
+        if lasting == StuckClass::Paid {
             self.paid_hold.extend(now);
         }
         self.effort(now)
+    }
+
+    /// Keeps the effort up while `backlog` needs it, and never raises it.
+    pub(super) fn keep(&mut self, backlog: StuckClass, now: Instant) {
+        let holds =
+            [(&mut self.unpaid_hold, StuckClass::Unpaid), (&mut self.paid_hold, StuckClass::Paid)];
+        for (hold, class) in holds {
+            if backlog >= class && hold.time_left(now).is_some() {
+                hold.extend(now);
+            }
+        }
     }
 
     fn update_paid_effort(&mut self, load: QueueLoad) {
@@ -186,7 +198,7 @@ impl EffortControl {
         let effort = (price as u32).max(POW_EFFORT_PAID);
         // Each change costs an upload to every HSDir, so change by a half at least, or to a bound.
         let is_far = 2 * effort.max(self.paid_effort) >= 3 * effort.min(self.paid_effort);
-        if is_far || [POW_EFFORT_PAID, POW_EFFORT_MAX].contains(&effort) {
+        if is_far || [POW_EFFORT_PAID, POW_EFFORT_BEARABLE_MAX, POW_EFFORT_MAX].contains(&effort) {
             self.paid_effort = effort;
         }
     }
@@ -267,7 +279,7 @@ mod tests {
         });
         let late = &efforts[2 * HOUR..3 * HOUR];
         assert!(late.iter().all(|effort| (2000..=4000).contains(effort)), "{:?}", late[0]);
-        assert!(efforts[3 * HOUR + 900] < 1500, "{}", efforts[3 * HOUR + 900]);
+        assert!(efforts[3 * HOUR + 900] <= 1000, "{}", efforts[3 * HOUR + 900]);
         assert_eq!(efforts[9 * HOUR - 1], POW_EFFORT_MIN);
     }
 
@@ -305,7 +317,7 @@ mod tests {
             (control.effort(now), control.time_left(now).as_secs() / 60)
         };
         assert_eq!([held(0, None), held(8, None), held(8, Some(500))], [(0, 0), (8, 1), (8, 480)]);
-        assert_eq!([held(40, None), held(200, Some(30))], [(200, 240), (200, 30)]);
+        assert_eq!([held(40, None), held(200, Some(30))], [(200, 15), (200, 30)]);
         assert_eq!(held(700, Some(0)), (700, 1));
     }
 }

@@ -120,13 +120,17 @@ impl FloodControl {
             *pow.renewal_seen_at.lock() = Some(now);
             points.supersede();
         }
-        pow.queue.set_cached_effort_min(self.renewal.cached_effort_min);
+        // Until the old points have closed, their clients cannot know of a higher effort.
+        if !pow.is_renewing_points(now) {
+            pow.queue.set_cached_effort_min(self.renewal.cached_effort_min);
+        }
     }
 
     fn update_effort(&mut self, service: &str, pow: &PowDefence, load: QueueLoad, now: Instant) {
         let departed = pow.peer_efforts.lock().take_departed(now);
         self.effort.adopt(departed, None, now);
         let effort = if pow.tightening(now).is_some() {
+            self.effort.keep(load.backlog, now);
             let tightened = self.tightened_effort.get_or_insert_with(|| self.effort.clone());
             tightened.update(load, now).max(self.effort.effort(now))
         } else if self.tightened_effort.take().is_some() {
@@ -213,11 +217,28 @@ mod tests {
     }
 
     #[test]
+    fn the_effort_of_a_flood_outlasts_a_tightening_during_that_flood() {
+        let settings = PowSettings { enabled: true, ..PowSettings::default() };
+        let pow = PowDefence::new(settings).expect("proof of work is enabled");
+        let start = rustbalance_types::clock::now();
+        let mut control = FloodControl::resume(&pow, StoredEffort::default(), start, 0);
+        let stuck = QueueLoad { backlog: StuckClass::Unpaid, ..QueueLoad::default() };
+        control.update_effort("main", &pow, stuck, start);
+        let until = start + Duration::from_secs(600);
+        pow.tighten(Tightening { rate: 20, effort: 200, until }, start);
+        for second in (2..=600).step_by(2) {
+            control.update_effort("main", &pow, stuck, start + Duration::from_secs(second));
+        }
+        pow.expire_tightening(until);
+        assert_eq!(pow.suggested_effort(), 8);
+    }
+
+    #[test]
     fn reloads_do_not_prolong_the_hold_after_a_paying_flood() {
         let settings = PowSettings { enabled: true, ..PowSettings::default() };
         let pow = PowDefence::new(settings).expect("proof of work is enabled");
         let start = rustbalance_types::clock::now();
-        let mut stored = StoredEffort { effort: 200, ..StoredEffort::default() };
+        let mut stored = StoredEffort { effort: 200, until_minute: Some(240), ..StoredEffort::default() };
         let effort_before_reload = |reload: u64| {
             let seconds = 601 * reload;
             let now = start + Duration::from_secs(seconds);

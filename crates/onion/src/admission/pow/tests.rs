@@ -235,7 +235,7 @@ fn a_client_that_is_too_old_for_another_node_waits_for_its_turn() {
 }
 
 #[test]
-fn the_effort_of_a_node_that_has_left_is_held_for_the_usual_time() {
+fn the_effort_of_a_node_that_has_left_is_held_for_some_minutes() {
     let (period, state) = (keys(), state());
     let mut process = PowProcess::new(&period, state.path());
     let [upgraded, dead] = [1, 2].map(|machine| Name32([machine; 32]));
@@ -246,14 +246,14 @@ fn the_effort_of_a_node_that_has_left_is_held_for_the_usual_time() {
         assert_eq!(process.pow().suggested_effort(), 500);
     }
     let mut efforts = Vec::new();
-    for _ in 0..14_600 {
+    for _ in 0..2000 {
         process.pow().set_peer_efforts([(upgraded, 0)].into(), process.now);
         efforts.push(process.pow().suggested_effort());
         process.poll(START);
     }
-    assert_eq!(efforts[14_400], 200);
+    assert_eq!(efforts[900], 200);
     efforts.dedup();
-    assert_eq!(efforts, [200, 8]);
+    assert_eq!(efforts, [200, 8, 0]);
 }
 
 #[test]
