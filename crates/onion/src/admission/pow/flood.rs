@@ -238,7 +238,8 @@ mod tests {
         let settings = PowSettings { enabled: true, ..PowSettings::default() };
         let pow = PowDefence::new(settings).expect("proof of work is enabled");
         let start = rustbalance_types::clock::now();
-        let mut stored = StoredEffort { effort: 200, until_minute: Some(240), ..StoredEffort::default() };
+        let mut stored =
+            StoredEffort { effort: 200, until_minute: Some(240), ..StoredEffort::default() };
         let effort_before_reload = |reload: u64| {
             let seconds = 601 * reload;
             let now = start + Duration::from_secs(seconds);
