@@ -2,7 +2,7 @@
 //! store of points and pacing of uploads. Puzzles and circuits are only times.
 //!
 //! `RUSTBALANCE_TEST_FLOOD_MINUTES` sets the length of each flood, and `RUSTBALANCE_TEST_SEED` the
-//! seed. The tests print each flood's figures, beside those of a model of C tor.
+//! seed. The tests print each flood's figures; with a length, also those of a model of C tor.
 
 mod c_tor;
 mod clients;
@@ -90,8 +90,11 @@ fn compare(name: &str, minutes: u64, flood: impl Fn(u64, u32) -> Flood) -> Outco
     let minutes = flood_minutes(minutes);
     let floods = |step, effort| vec![flood(step / STEPS_PER_SECOND, effort)];
     let outcome = simulate::<SimulatedService>(minutes, floods);
-    let peer = simulate::<CTorService>(minutes, floods).served_in_30_s_percent;
-    println!("{name}, seed {}, {minutes} min: {outcome:.1?}; C tor serves {peer:.1} %", seed());
+    println!("{name}, seed {}, {minutes} min: {outcome:.1?}", seed());
+    if setting("RUSTBALANCE_TEST_FLOOD_MINUTES").is_some() {
+        let served = simulate::<CTorService>(minutes, floods).served_in_30_s_percent;
+        println!("{name}: {} serves {served:.1} %", CTorService::NAME);
+    }
     outcome
 }
 
@@ -210,6 +213,15 @@ fn a_paying_flood_in_pulses_shuts_few_clients_out() {
 fn a_flood_that_outbids_the_clients_shuts_them_out_and_causes_few_renewals() {
     let outcome = compare("outbidding", 30, |_, _| Flood(300, 10_000, true));
     assert!(outcome.served_in_30_s_percent < 95.0 && outcome.renewals_per_hour <= 4.0);
+}
+
+#[test]
+fn paying_1_more_than_the_suggested_effort_shuts_visitors_out_only_by_c_tors_rule() {
+    let floods = |_, effort| vec![Flood(260, effort + 1, true)];
+    let ours = simulate::<SimulatedService>(20, floods);
+    let peer = simulate::<CTorService>(20, floods);
+    assert!(ours.served_in_30_s_percent >= 95.0, "{ours:?}");
+    assert!(peer.served_in_30_s_percent < 50.0 && peer.effort_max > 0, "{peer:?}");
 }
 
 #[test]

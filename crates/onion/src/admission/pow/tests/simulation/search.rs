@@ -2,7 +2,7 @@
 //! search begins with the loads that are known to do harm, and mutates the worst that it has seen.
 //!
 //! `RUSTBALANCE_TEST_MUTATIONS` sets the number of mutations for each size of attacker, and
-//! `RUSTBALANCE_TEST_SEED` their seed. With more than a few, the model of C tor gets a search too.
+//! `RUSTBALANCE_TEST_SEED` their seed. With that number, the model of C tor gets a search too.
 
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -51,10 +51,11 @@ fn known_loads(cores: u64) -> Vec<Vec<Pulses>> {
 /// of `budget` on the lots.
 fn renewals_and_lots(budget: u64) -> Vec<Pulses> {
     let burst = Pulses { period: SEED, length: 10 * SECOND, rate: 1000, ..SOLVED };
+    let lots = Pulses { rate: 300, effort: 1000, ..SOLVED };
     vec![
         Pulses { suggested_max: 0, length: 420 * SECOND, ..Pulses::STEADY },
         Pulses { suggested_max: POW_EFFORT_MIN, delay: 7700 * SECOND, effort: 8, ..burst },
-        Pulses { period: 600 * SECOND, length: budget / 50, rate: 300, effort: 1000, ..SOLVED },
+        Pulses { delay: 7800 * SECOND, period: 600 * SECOND, length: budget / 40, ..lots },
     ]
 }
 
@@ -124,11 +125,11 @@ fn search<S: FloodedService>(cores: u64, mutations: u64) -> f64 {
 }
 
 fn assert_most_are_served(cores: u64) {
-    let mutations = setting("RUSTBALANCE_TEST_MUTATIONS").unwrap_or(MUTATIONS_DEFAULT);
-    if mutations > MUTATIONS_DEFAULT {
+    let mutations = setting("RUSTBALANCE_TEST_MUTATIONS");
+    if let Some(mutations) = mutations {
         search::<CTorService>(cores, mutations);
     }
-    assert!(search::<SimulatedService>(cores, mutations) >= 85.0);
+    assert!(search::<SimulatedService>(cores, mutations.unwrap_or(MUTATIONS_DEFAULT)) >= 85.0);
 }
 
 #[test]
