@@ -401,7 +401,7 @@ async fn forward_events(directory: Weak<Directory>, mut managers: watch::Receive
     let mut is_announced = false;
     // Whether the cache was updated since the directory or the manager last changed.
     let mut is_cache_updated = false;
-    // Whether the limits of relays' queues are still those of an earlier consensus.
+    // Whether the limits on queues and on new circuits are still those of an earlier consensus.
     let mut has_old_limits = false;
     // The date of the boot by the guard time, when the vanguards' manager was last woken for it.
     let mut guard_booted_at = SystemTime::UNIX_EPOCH;

@@ -99,6 +99,10 @@ impl GuardRecord {
                 .take()
                 .unwrap_or_else(|| (ration(limit, link.unused_since, now), link.until))
         });
+        // The consensus may change the limit, or arrive only after the ration has begun.
+        if let Some((ration, _)) = &mut self.ration {
+            ration.set_pace(ration_pace(limit, ration.pace().burst), now);
+        }
     }
 
     /// Whether the guard has refused too many circuits, or for too long, to be merely overloaded.
@@ -145,9 +149,14 @@ impl GuardRecord {
 /// burst is the number of tokens that this bucket has gained since `unused_since`, minus a reserve.
 fn ration(limit: CreateLimit, unused_since: Instant, now: Instant) -> TokenBucket {
     let regained = limit.per_second() * now.saturating_duration_since(unused_since).as_secs();
-    let burst = regained.min(limit.burst()).saturating_sub(limits::GUARD_CREATES_RESERVE);
-    let interval = limit.scale_pause(health::RATION_PAUSE_MS);
-    TokenBucket::new(TokenRate { burst, interval }, now)
+    let burst = regained.saturating_sub(limits::GUARD_CREATES_RESERVE);
+    TokenBucket::new(ration_pace(limit, burst), now)
+}
+
+/// Returns the pace of a ration under `limit`, with at most this `burst`.
+fn ration_pace(limit: CreateLimit, burst: u64) -> TokenRate {
+    let burst = burst.min(limit.burst().saturating_sub(limits::GUARD_CREATES_RESERVE));
+    TokenRate { burst, interval: limit.scale_pause(health::RATION_PAUSE_MS) }
 }
 
 impl GuardRecords {

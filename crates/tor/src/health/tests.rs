@@ -451,12 +451,15 @@ fn a_guard_that_may_count_two_links_never_has_an_empty_bucket() {
     let with_guards = |limit| [(limit, &[0][..]), (limit, &[0, 1])];
     for (limit, rationed) in create_limit::tests::examples().into_iter().flat_map(with_guards) {
         each_seed(|world| {
-            world.health.guards.create_limit = limit;
             let unused_since = world.now - Duration::from_secs(60);
             let until = world.now + Duration::from_secs(125);
             for guard in rationed {
                 world.links[*guard].second_link = Some(SecondLink { unused_since, until });
             }
+            // The ration begins before the consensus is known.
+            world.health.note_links(&world.links, world.now);
+            world.health.guards.create_limit = limit;
+            world.health.note_links(&world.links, world.now);
             let mut bucket = limit.burst();
             let mut lost = 0;
             for _ in 0..124 {
