@@ -172,6 +172,30 @@ fn a_returning_client_is_moved_to_the_puzzle_in_each_flood_and_an_upgrade_keeps_
 }
 
 #[test]
+fn a_flood_that_pays_is_outbid_with_one_renewal_and_an_upgrade_keeps_the_effort() {
+    let site = Site::new();
+    let service_lines = "[service.pow]\nenabled = true\nqueue_rate = 1\nqueue_burst = 1\n".into();
+    let ours = Service::start(&site.lab, &Spec { service_lines, ..spec("") });
+    let pow = |name: &str| ours.service_status()["pow"][name].as_u64().expect("a number");
+    let paying = Meeting::Paying(site.silent.local_addr().expect("it is bound"));
+    let _flood = Introducer::following(&site.lab, &site.client, &ours.onion, paying, 4 * PACE);
+    wait_for(&ours, "the effort rises", |status| status["pow"]["suggested_effort"] == 200);
+    wait_for_renewal(&ours, 1);
+    // The flood's solutions are too cheap now, so its clients are unpaid and wait in vain.
+    let expired = pow("expired_total");
+    wait_for(&ours, "the flood goes on", |status| {
+        status["pow"]["expired_total"].as_u64() > Some(expired + 100)
+    });
+    let verified = pow("verified_total");
+    let visitor = site.lab.client("visitor").expect("a client starts");
+    assert!(reaches(&visitor, &ours.onion), "{}", ours.log());
+    assert!((1..5).contains(&(pow("verified_total") - verified)));
+    assert_eq!(ours.log().matches(RENEWAL).count(), 1, "{}", ours.log());
+    support::upgrading::upgrade(&site.lab, &ours).expect("the upgrade succeeds");
+    assert_eq!(pow("suggested_effort"), 200);
+}
+
+#[test]
 fn one_flood_causes_one_decision_whichever_defence_is_first() {
     let site = Site::new();
     // Hydra needs `hold_s` to see a flood, and proof of work a queue that outlasts its burst.

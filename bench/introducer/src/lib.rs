@@ -49,6 +49,8 @@ pub enum Meeting {
     Nowhere(SocketAddr),
     /// As `Nowhere`. Every introduction has the same solution of the descriptor's puzzle.
     Replayed(SocketAddr),
+    /// As `Nowhere`. Every introduction has a new solution of the first puzzle, of effort 8.
+    Paying(SocketAddr),
     /// As `Nowhere`. Every introduction is the same message, to one introduction point.
     Repeated(SocketAddr),
     /// None: the introductions cannot be decrypted. All of them go to one introduction point.
@@ -151,6 +153,8 @@ struct Tools {
     subcredential: Subcredential,
     /// The rendezvous point to name.
     meeting: Meeting,
+    /// The descriptor's puzzle, if the introductions have solutions.
+    puzzle: Option<Instance>,
     /// The solution of [`Meeting::Replayed`].
     replayed: Option<ProofOfWork>,
     /// The message of [`Meeting::Repeated`].
@@ -179,13 +183,15 @@ async fn run(plan: IntroductionPlan, (over, sent, failed): Shared) {
         Mutex::new(if let Targets::Known(known) = &targets { known.clone() } else { named });
     drop(netdir);
     say("it has read the descriptor");
-    let replayed = matches!(meeting, Meeting::Replayed(_)).then(|| {
+    let puzzle = matches!(meeting, Meeting::Replayed(_) | Meeting::Paying(_)).then(|| {
         let read = HsDesc::parse_decrypt_validate(descriptor, &blinded, &subcredential, None);
         let read = read.expect("it was read").dangerously_assume_timely();
         let [PowParams::V1(params)] = read.pow_params() else { panic!("it has one puzzle") };
-        solve(Instance::new(blinded, params.seed().clone().dangerously_assume_timely()))
+        Instance::new(blinded, params.seed().clone().dangerously_assume_timely())
     });
-    let tools = Tools { pool, points, subcredential, meeting, replayed, repeated: OnceLock::new() };
+    let replayed = puzzle.clone().filter(|_| matches!(meeting, Meeting::Replayed(_))).map(solve);
+    let repeated = OnceLock::new();
+    let tools = Tools { pool, points, subcredential, meeting, puzzle, replayed, repeated };
     let worker = async |number: usize| {
         // Introductions that arrive together would share a wake-up of the service.
         runtime::sleep(pace.mul_f64(number as f64 / AT_ONCE as f64)).await;
@@ -245,7 +251,7 @@ fn read(
     of_period.expect("it is a descriptor of a live period, or of one beside")
 }
 
-/// A solution at the least effort that is verified on arrival.
+/// A solution at the least effort that counts.
 fn solve(puzzle: Instance) -> ProofOfWork {
     let solved = SolverInput::new(puzzle, 8.into()).solve(&mut rand::rng()).run();
     let solved = solved.expect("the solver runs");
@@ -290,7 +296,10 @@ async fn introduce(tools: &Tools) -> Result<Option<ClientOnionServiceDataTunnel>
             arrivals.recv().await.ok_or("no RENDEZVOUS_ESTABLISHED")?;
             (Some((tunnel, arrivals)), specs, key)
         }
-        Meeting::Nowhere(address) | Meeting::Replayed(address) | Meeting::Repeated(address) => {
+        Meeting::Nowhere(address)
+        | Meeting::Paying(address)
+        | Meeting::Replayed(address)
+        | Meeting::Repeated(address) => {
             let (specs, key) = nowhere(address);
             (None, specs, key)
         }
@@ -313,7 +322,7 @@ async fn introduce(tools: &Tools) -> Result<Option<ClientOnionServiceDataTunnel>
     // Without the service's own value nothing of it can be read.
     let subcredential =
         if makes_sense { tools.subcredential } else { Subcredential::from([0; 32]) };
-    let proof = tools.replayed.clone();
+    let proof = tools.replayed.clone().or_else(|| tools.puzzle.clone().map(solve));
     let message = introduce1(point, subcredential, (cookie, specs, key), proof);
     let message = if repeats { tools.repeated.get_or_init(|| message).clone() } else { message };
     let (handler, mut arrivals) = Arrivals::new();
