@@ -83,6 +83,8 @@ pub(crate) struct Answer {
     selected_cells: u32,
     /// Whether any answer of the circuit has had data.
     has_had_data: bool,
+    /// When this answer first had data.
+    first_data_at: Option<Instant>,
     /// When an answer of the circuit last counted as abandoned.
     counted_at: Option<Instant>,
 }
@@ -115,6 +117,7 @@ impl Answer {
             selection: None,
             selected_cells: 0,
             has_had_data: false,
+            first_data_at: None,
             counted_at: None,
         }
     }
@@ -132,11 +135,13 @@ impl Answer {
     pub(crate) fn begin(&mut self, now: Instant) {
         self.stage = AnswerStage::Begun;
         self.selection = None;
+        self.first_data_at = None;
         self.renew_rank(now);
     }
 
     /// Records that the circuit has queued data.
-    pub(crate) fn note_data(&mut self) {
+    pub(crate) fn note_data(&mut self, now: Instant) {
+        self.first_data_at.get_or_insert(now);
         self.has_had_data = true;
         if self.is_open() {
             self.stage = AnswerStage::HasData;
@@ -153,6 +158,12 @@ impl Answer {
                 self.rank.effort = 0;
             }
         }
+    }
+
+    /// Whether the answer has had data for [`limits::ANSWER_LASTING`] by the time `at`. Unlike its
+    /// rank, this outlasts a short pause, and leaves out the time before the first data.
+    pub(crate) fn has_run_long(&self, at: Instant) -> bool {
+        self.first_data_at.is_some_and(|first| first + limits::ANSWER_LASTING <= at)
     }
 
     /// Whether the answer has begun, and was not abandoned.
@@ -202,10 +213,24 @@ mod tests {
         let mut answer = Answer::new(ClientArrival { service, at: start, effort: 0 });
         let mut rank_of_data_at = |second| {
             answer.resume(Duration::from_secs(10), at(second));
-            answer.note_data();
+            answer.note_data(at(second));
             answer.rank.began_at
         };
         assert_eq!([10, 20].map(&mut rank_of_data_at), [start, at(20)]);
+    }
+
+    #[test]
+    fn an_answer_runs_from_its_first_data_and_through_short_pauses() {
+        let start = clock::now();
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let service = ServiceKey::named("site");
+        let mut answer = Answer::new(ClientArrival { service, at: start, effort: 0 });
+        let has_run_long = [(100, 100), (4, 159), (1, 160), (5, 165)].map(|(pause, second)| {
+            answer.resume(Duration::from_secs(pause), at(second));
+            answer.note_data(at(second));
+            answer.has_run_long(at(second))
+        });
+        assert_eq!(has_run_long, [false, false, true, false]);
     }
 
     #[test]
@@ -214,7 +239,7 @@ mod tests {
         let at = |seconds| start + Duration::from_secs(seconds);
         let service = ServiceKey::named("site");
         let mut answer = Answer::new(ClientArrival { service, at: start, effort: 8 });
-        answer.note_data();
+        answer.note_data(start);
         let mut rank_after_half_a_share = |second| {
             answer.selection = Some((AnswerSize::Large, SELECTED_CELLS_MAX));
             answer.note_sent(SELECTED_CELLS_MAX / 2);

@@ -162,8 +162,12 @@ pub(crate) const OVERLOAD_FROM: AbandonedThreshold =
 pub(crate) const OVERLOAD_ENDS_BELOW: AbandonedThreshold =
     AbandonedThreshold { count: 0.1, share: 0.1 };
 
-/// On a link that is still full, a service stays overloaded for this long after that. The order may
-/// be the only reason why few answers are abandoned, and each return to equal shares would then
+/// Only this many recent abandoned answers, counted by [`ABANDONED_APART`], renew
+/// [`OVERLOAD_HOLD_SECONDS`]. So one visitor who cancels now and then does not keep an overload.
+pub(crate) const OVERLOAD_HELD_FROM: f64 = 2.0;
+
+/// On a link that is still full, a service stays overloaded for this long after a crowd. The order
+/// may be the only reason why few answers are abandoned, and each return to equal shares would then
 /// lose a wave of clients. An overload from before an upgrade is remembered for as long.
 pub(crate) const OVERLOAD_HOLD_SECONDS: u64 = 300;
 
@@ -178,7 +182,8 @@ pub(crate) const SELECTED_CELLS_MAX: u32 = 8_000;
 /// The cells that build a client's circuit: one for each of five relays, and RENDEZVOUS1.
 pub(crate) const BUILD_CELLS: usize = 6;
 
-/// While an overloaded link is congested, builds get one in this many of the cells that are sent.
+/// While an overloaded link is congested, or another service waits for it, builds get one in this
+/// many of the cells that are sent.
 pub(crate) const BUILDS_SHARE_DIVISOR: u64 = 4;
 
 /// The most sent cells that are saved up for a service's builds: enough for about 40 clients.

@@ -3,7 +3,7 @@
 //!
 //! | state | while | effect |
 //! |---|---|---|
-//! | *congested* | an engine's cells wait for over a second | new clients take another guard |
+//! | *congested* | an engine's cells wait for over a second | services share it; clients avoid it |
 //! | *full* | it has been congested for [`limits::FULL_SECONDS`] | the status says so |
 //! | *overloaded* | most [answers](crate::answer) of a service are abandoned | these go in order |
 //!
@@ -51,7 +51,7 @@ struct ServicePressure {
     abandoned_apart: f64,
     abandoned_at: Option<Instant>,
     complete: f64,
-    /// While the service is overloaded: when the counts last called for that.
+    /// While the service is overloaded: when the counts last showed a crowd.
     overloaded_at: Option<Instant>,
     /// When the previous process of an upgrade said that the service is overloaded.
     inherited_at: Option<Instant>,
@@ -194,7 +194,9 @@ impl ServicePressure {
         if counted >= threshold.count
             && self.abandoned >= threshold.share * (self.abandoned + self.complete)
         {
-            self.overloaded_at = Some(now);
+            if !self.is_overloaded() || self.abandoned_apart >= limits::OVERLOAD_HELD_FROM {
+                self.overloaded_at = Some(now);
+            }
         } else {
             let last_cause_at = self.overloaded_at.max(self.inherited_at);
             self.overloaded_at = last_cause_at.filter(|at| is_still_full && now < *at + hold);

@@ -2,11 +2,12 @@
 //!
 //! On a link with room, the circuits take turns. On a [congested](crate::pressure) one, the
 //! services take turns, and each passes its turns to its own circuits. So a crowd at one service
-//! leaves the others their shares.
+//! leaves the others their shares. A service pays with its turns for the short replies that went
+//! ahead of them.
 //!
 //! A service's circuits get equal shares too. But if far more is asked for than the link carries,
 //! equal shares finish no answer before its client leaves. An overloaded service therefore gives
-//! its turns to an [`AnswerOrder`]. Only the answers that were [lasting](AnswerRank::is_lasting)
+//! its turns to an [`AnswerOrder`]. Only the answers that had [run long](Answer::has_run_long)
 //! when the overload began keep their equal shares, so nobody stops a long download by feigning a
 //! crowd. Together they get at most half of the turns while the order has an answer to finish.
 
@@ -15,9 +16,10 @@ use std::time::Instant;
 
 use super::answer_order::{AnswerOrder, BulkTurn};
 use super::table::{EngineTable, client};
-use crate::answer::{Answer, AnswerRank, CircuitPreference, ServiceKey};
+use crate::answer::{Answer, CircuitPreference, ServiceKey};
 use crate::circuit::{Circuit, Client};
 use crate::event::CircuitKey;
+use crate::limits;
 
 /// The circuits of one link that have bulk cells. It may also list circuits that have closed.
 #[derive(Default)]
@@ -46,6 +48,8 @@ struct ServiceQueue {
     equal: VecDeque<CircuitKey>,
     overload: Option<Box<ServiceOverload>>,
     is_in_turns: bool,
+    /// The turns that the service's sparse circuits have used up in advance.
+    owed_turns: f64,
     /// The last batch in which the service had a turn.
     last_batch: Option<u64>,
 }
@@ -127,7 +131,7 @@ impl BulkQueue {
         shares.len += 1;
         client.answer.expire_preference(now);
         match &mut queue.overload {
-            Some(overload) if !overload.spares(client.answer.rank) => {
+            Some(overload) if !overload.spares(&client.answer) => {
                 overload.order.push(key, client);
             }
             _ => queue.equal.push_back(key),
@@ -143,6 +147,14 @@ impl BulkQueue {
             overload.is_some_and(|overload| overload.order.remove_waiting(key, answer.rank));
         shares.len -= usize::from(was_waiting);
         was_waiting
+    }
+
+    /// Counts the `cells` of a sparse circuit towards its service's turns of `quantum` cells.
+    pub(super) fn charge_sparse(&mut self, service: ServiceKey, cells: usize, quantum: usize) {
+        let Some(shares) = &mut self.shares else { return };
+        let Some(queue) = shares.queues.get_mut(&service) else { return };
+        let turns = cells as f64 / quantum as f64;
+        queue.owed_turns = (queue.owed_turns + turns).min(limits::SPARSE_CIRCUITS_MAX as f64);
     }
 
     /// Call before a batch is filled.
@@ -175,6 +187,11 @@ impl ServiceShares {
     fn pop(&mut self, circuits: &mut EngineTable<Circuit>, now: Instant) -> Option<BulkTurn> {
         loop {
             let queue = self.queues.get_mut(self.turns.front()?)?;
+            if queue.owed_turns >= 1.0 {
+                queue.owed_turns -= 1.0;
+                self.turns.rotate_left(1);
+                continue;
+            }
             let is_in_batch = queue.last_batch == Some(self.batch);
             if !is_in_batch && let Some(overload) = &mut queue.overload {
                 overload.order.begin_batch();
@@ -229,8 +246,8 @@ impl ServiceOverload {
     }
 
     /// Whether an answer keeps its equal share.
-    fn spares(&self, rank: AnswerRank) -> bool {
-        rank.preference == CircuitPreference::Normal && rank.is_lasting(self.began_at)
+    fn spares(&self, answer: &Answer) -> bool {
+        answer.rank.preference == CircuitPreference::Normal && answer.has_run_long(self.began_at)
     }
 
     /// Returns the part of the service's turns that goes to `spared` circuits; less than 1.

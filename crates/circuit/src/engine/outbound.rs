@@ -139,12 +139,16 @@ impl NativeEngine {
                 output.wire.reserve(self.backlog(output.link, output.room()).cells * CELL_BYTES);
                 self.dequeue_control(output.link, output.room(), &mut output.wire);
             }
+            let mut halves = [0; CIRCUITS_TOGETHER_MAX];
+            for (output, half) in outputs.iter().zip(&mut halves) {
+                *half = output.room() / 2;
+            }
             while outputs.iter().any(|output| self.can_add_to(output)) {
                 let mut parts: [&mut [Cell]; CIRCUITS_TOGETHER_MAX] = Default::default();
                 batch.is_data.clear();
-                for (output, part) in outputs.iter_mut().zip(&mut parts) {
+                for ((output, part), half) in outputs.iter_mut().zip(&mut parts).zip(halves) {
                     let start = output.wire.len();
-                    self.dequeue_turns(output, &mut batch, now);
+                    self.dequeue_turns(output, half, &mut batch, now);
                     *part = output.wire[start..].as_chunks_mut().0;
                 }
                 self.encrypt(&mut parts, &mut batch, now);
@@ -200,15 +204,20 @@ impl NativeEngine {
     }
 
     /// Move cells from the circuits' queues to `output`, giving each circuit at most one turn. The
-    /// circuits in `sparse` go first, until half of the room is used; the remaining circuits get
-    /// turns of equal size.
-    fn dequeue_turns(&mut self, output: &mut LinkBatch, batch: &mut Batch, now: Instant) {
+    /// circuits in `sparse` go first, until `half` of the batch's room is left; the remaining
+    /// circuits get turns of equal size.
+    fn dequeue_turns(
+        &mut self,
+        output: &mut LinkBatch,
+        half: usize,
+        batch: &mut Batch,
+        now: Instant,
+    ) {
         let mut room = output.room();
         let LinkBatch { link, wire, takes_bulk, .. } = output;
         let Some(link) = self.links.get_mut(link.0) else { return };
         let circuit_count = (link.sparse.len() + link.bulk.len()).clamp(1, CIRCUITS_TOGETHER_MAX);
         let quantum = room.div_ceil(circuit_count).max(limits::QUANTUM_CELLS_MIN);
-        let half = room / 2;
         link.bulk.begin_batch();
         while room > 0 {
             let has_bulk = *takes_bulk && !link.bulk.is_empty();
@@ -234,6 +243,9 @@ impl NativeEngine {
             client.dequeue(cells_max, wire, &mut self.memory, &mut self.rng);
             let (cells, _) = wire[start..].as_chunks::<CELL_BYTES>();
             room -= cells.len();
+            if !serves_bulk {
+                link.bulk.charge_sparse(client.answer.service, cells.len(), quantum);
+            }
             let first = batch.is_data.len();
             batch.is_data.extend(cells.iter().map(|cell| cell[BODY_AT] == command::DATA));
             batch.runs.push(Run { hop, cells: first..batch.is_data.len(), recognized: 0 });

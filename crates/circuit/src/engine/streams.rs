@@ -184,7 +184,7 @@ impl NativeEngine {
         }
         stream.writer_waits = false;
         if let Some(answer) = self.schedule(circuit, now) {
-            answer.note_data();
+            answer.note_data(now);
         }
         self.enforce_memory_limit();
         Ok(length)

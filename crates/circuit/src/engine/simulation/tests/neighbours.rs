@@ -100,3 +100,52 @@ fn a_crowd_at_one_service_leaves_another_its_pages() {
         assert!(crowded * times >= 60.0 * (1.0 - share), "the crowd gets the rest: {own:?}");
     }
 }
+
+/// Returns the kB/s that a group receives in all during `seconds`.
+fn group_rate(crowd: &mut Crowd, group: &str, seconds: Range<u64>) -> f64 {
+    let [before, after] = [seconds.start, seconds.end].map(|second| {
+        crowd.world.run_until(Duration::from_secs(second));
+        let visitors = crowd.world.visitors.iter().filter(|one| one.visit.group == group);
+        visitors.map(|one| one.received_bytes).sum::<usize>()
+    });
+    (after - before) as f64 / 1000.0 / (seconds.end - seconds.start) as f64
+}
+
+#[test]
+fn short_replies_count_towards_the_share_of_their_service() {
+    let mut crowd = Crowd::new(Uplink { mbit: 4.0, ..super::uplink() });
+    crowd.add(20.0, 0..1, |_| Visit { service: "blog", ..OTHER_DOWNLOAD });
+    crowd.add(20.0, 0..1, |_| DOWNLOAD);
+    // Each has eight cells a second, and together they ask for 41 % of the link.
+    crowd.add(5.0, 5..15, |_| Visit { bytes: 3_800, parts: 100, ..DOWNLOAD });
+    let [other, mixed] = [("other", 30..60), ("downloads", 60..90)]
+        .map(|(group, seconds)| group_rate(&mut crowd, group, seconds));
+    println!("{other:.0} kB/s beside {mixed:.0} of short replies and downloads");
+    assert!(other >= 0.85 * mixed, "{other} beside {mixed}");
+}
+
+#[test]
+fn a_visitor_who_skips_through_a_film_does_not_keep_an_overload() {
+    let mut crowd = Crowd::new(Uplink { mbit: 2.0, ..super::uplink() });
+    crowd.add(12.0, 0..1, |_| DOWNLOAD);
+    crowd.add(1.0, 0..1, |_| Visit { skips_after: Some(Duration::from_secs(2)), ..DOWNLOAD });
+    add_cancels(&mut crowd, 10..40);
+    let states = [300, 420].map(|second| {
+        crowd.world.run_until(Duration::from_secs(second));
+        let condition = crowd.world.pressure.condition(crowd.world.now());
+        (condition.is_full, condition.is_overloaded)
+    });
+    assert_eq!(states, [(true, true), (true, false)]);
+}
+
+#[test]
+fn a_film_with_pauses_between_its_segments_keeps_its_share() {
+    let [ours, equal] = [false, true].map(|keeps_equal_shares| {
+        let mut crowd = Crowd::new(Uplink { mbit: 4.0, keeps_equal_shares, ..super::uplink() });
+        crowd.add(3.0, 0..1, |_| Visit { bytes: 40_000, parts: 300, ..DOWNLOAD });
+        crowd.add(2.0 * super::capacity(crowd.uplink, PAGE.bytes), 70..220, |_| PAGE);
+        group_rate(&mut crowd, DOWNLOAD.group, 130..190)
+    });
+    println!("three films have {ours:.1} kB/s, and {equal:.1} with equal shares");
+    assert!(ours >= 0.7 * equal, "{ours} beside {equal}");
+}
