@@ -111,11 +111,7 @@ pub(crate) struct Client {
     last_data_cell: (u16, usize),
     /// Full DATA cells that remain before the next cell with random padding.
     cells_until_padding: u16,
-    /// Whether a stream's cells begin with random padding wherever they follow another stream's.
-    /// Set once cells were dropped from among others, which may have relied on their padding. So a
-    /// client can lengthen the distance between two padded cells only once, by one queue.
-    pads_each_stream: bool,
-    /// If `pads_each_stream`: the stream of the last DATA cell in the queue.
+    /// The stream of the last DATA cell in the queue.
     last_data_stream: Option<u16>,
     /// The stream table, by stream ID.
     pub(crate) slots: BTreeMap<u16, Slot>,
@@ -175,7 +171,6 @@ impl Client {
             is_scheduled: false,
             last_data_cell: (0, 0),
             cells_until_padding: CELLS_BETWEEN_PADDING.start,
-            pads_each_stream: false,
             last_data_stream: None,
             slots: BTreeMap::new(),
             sweep_at_len: 0,
@@ -249,7 +244,6 @@ impl Client {
         let has_missed = self.queue.has_cell(is_missed);
         self.window.note_dropped(self.queue.remove_stream(stream, memory));
         // The last cell with random padding may be among the dropped ones.
-        self.pads_each_stream |= self.queue.has_cell(|command, _| command == command::DATA);
         self.cells_until_padding = 0;
         self.last_data_cell = (0, 0);
         has_missed
@@ -316,14 +310,12 @@ impl Client {
         if owner.is_none() {
             self.queue.reserve(cells_max, memory);
         }
-        if self.pads_each_stream
-            && cells_max > 0
-            && self.last_data_stream.replace(stream).is_some_and(|last| last != stream)
-        {
-            self.cells_until_padding = 0;
-        }
         let mut cells = 0;
         while cells < cells_max && !rest.is_empty() {
+            // No stream relies on the random padding of another, whose cells may yet be dropped.
+            if self.last_data_stream.replace(stream).is_some_and(|last| last != stream) {
+                self.cells_until_padding = 0;
+            }
             let mut room = DATA_BYTES_MAX;
             let full_cells = (rest.len() / room).min(cells_max - cells);
             let full_cells = full_cells.min(self.cells_until_padding.into());

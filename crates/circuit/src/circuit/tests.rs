@@ -78,26 +78,9 @@ fn an_ended_stream_leaves_no_data_and_gives_window_and_memory_back() {
 }
 
 #[test]
-fn a_change_of_stream_costs_padding_only_after_cells_were_dropped_from_among_others() {
-    let mut sender = Sender::new(0);
-    for stream in [1, 2, 1, 2] {
-        sender.write(stream, 498, false);
-    }
-    assert!(sender.end(1));
-    assert_eq!(sender.send(usize::MAX), [(command::DATA, 2, 498); 2]);
-    for stream in [3, 2] {
-        sender.write(stream, 498, false);
-    }
-    assert!(sender.end(3));
-    let expected = [(command::DATA, 2, PADDED_CELL_DATA_BYTES), (command::DATA, 2, 20)];
-    assert_eq!(sender.send(usize::MAX), expected);
-}
-
-#[test]
 fn no_cell_of_an_ended_stream_stays_among_those_of_another() {
     for is_shared in [false, true] {
         let mut sender = Sender::new(0);
-        sender.client.pads_each_stream = true;
         sender.client.queue_connected(1, false, &mut sender.memory);
         // The 51st cell has random padding.
         sender.write(1, 69 * 498 + PADDED_CELL_DATA_BYTES, is_shared);
