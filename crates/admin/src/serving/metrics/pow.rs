@@ -17,7 +17,7 @@ pub(super) const FAMILIES: &[Family] = &[
     gauge(
         "pow_queue",
         &["service"],
-        "Introductions that wait in the queue by effort.",
+        "Introductions that wait in the queue of proof of work.",
         |status, out| out.add_per_service(status, |service| Some(service.pow.as_ref()?.queue)),
     ),
     counter(
