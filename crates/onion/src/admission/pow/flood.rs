@@ -120,10 +120,10 @@ impl FloodControl {
             *pow.renewal_seen_at.lock() = Some(now);
             points.supersede();
         }
-        // Until the old points have closed, their clients cannot know of a higher effort.
-        if !pow.is_renewing_points(now) {
-            pow.queue.set_cached_effort_min(self.renewal.cached_effort_min);
-        }
+        // A cheap flood stops counting as a renewal begins. Waiting for the old points to close
+        // would gain their clients a small chance, and shut all clients without a solver out
+        // meanwhile.
+        pow.queue.set_cached_effort_min(self.renewal.cached_effort_min);
     }
 
     fn update_effort(&mut self, service: &str, pow: &PowDefence, load: QueueLoad, now: Instant) {

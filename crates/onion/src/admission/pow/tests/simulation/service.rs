@@ -163,9 +163,7 @@ impl SimulatedService {
             self.store.supersede();
             self.changes.renewals += 1;
         }
-        if self.store.superseded().is_empty() {
-            self.queue.set_cached_effort_min(self.renewal.cached_effort_min);
-        }
+        self.queue.set_cached_effort_min(self.renewal.cached_effort_min);
     }
 
     /// Gives superseded and worn points successors. The old ones linger.

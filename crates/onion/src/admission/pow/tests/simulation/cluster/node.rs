@@ -205,9 +205,7 @@ impl SimulatedNode {
         if self.renewal.is_due(signs, now) {
             self.established_at = Some(now + ESTABLISHING);
         }
-        if self.renewing_until.is_none() && self.established_at.is_none() {
-            self.queue.set_cached_effort_min(self.renewal.cached_effort_min);
-        }
+        self.queue.set_cached_effort_min(self.renewal.cached_effort_min);
     }
 
     /// The work of one second. `listed` is this node's set of points at the HSDirs.
