@@ -60,7 +60,7 @@ struct Tally {
     clients: u64,
     /// Clients that got no turn, or no stem in five attempts.
     lost: u64,
-    /// Those of them that got no turn.
+    /// The clients that got no turn.
     braked: u64,
     /// Clients whose first stem led through a relay that is slow or builds nothing.
     harmed: u64,

@@ -10,7 +10,7 @@
 //! The *price* of a turn is the verified work that arrives for each client that the queue can
 //! serve. The queue draws lots, so a client with that effort is almost sure of a turn.
 //!
-//! Clients keep an effort for up to two hours, and an attacker can save solutions for as long. So
+//! Clients keep an effort for up to two hours, and an attacker can save solutions for longer. So
 //! no single moment may set a high effort: above 200 an average decides, which an attacker moves
 //! only by the work that was really done. Up to 200 a puzzle costs a client about a second, and the
 //! effort gets there in one step, because each step needs a renewal of the points.
