@@ -72,9 +72,9 @@ fn the_circuits_of_an_upgrade_go_to_clients_that_still_wait() {
         // Before the first client gives up for good.
         (count("rendezvous_total"), served.load(Ordering::Relaxed))
     });
-    let braked = count("rendezvous_braked_total");
+    let throttled = count("rendezvous_braked_total");
     kill(upgrading::process(new), Signal::SIGKILL).expect("it runs");
-    println!("{built} circuits, {served} clients served, {braked} introductions without a turn");
-    assert!(built >= 20 && braked >= 50, "circuits were not rationed: {built}, {braked}");
+    println!("{built} circuits, {served} clients served, {throttled} introductions without a turn");
+    assert!(built >= 20 && throttled >= 50, "circuits were not rationed: {built}, {throttled}");
     assert!(10 * served >= 9 * built, "{served} of {built}\n{}", service.log());
 }

@@ -46,11 +46,11 @@ fn slow_guards_that_refuse_half_of_the_circuits_hold_no_client_back() {
     last_for(LEARNING + COUNTING);
     let outcomes = Outcomes::of(&load.finish(), ..);
     let creates = Vec::from_iter(guards.iter().map(|guard| guard.creates()));
-    let braked = sum_of_instances(&site.service.service_status(), "rendezvous_braked_total");
-    println!("{outcomes}; {braked} held back; {creates:?}");
+    let throttled = sum_of_instances(&site.service.service_status(), "rendezvous_braked_total");
+    println!("{outcomes}; {throttled} held back; {creates:?}");
     assert!(creates.iter().all(|creates| creates.refused > 20), "{creates:?}");
     let log = site.service.log();
-    assert!(braked == 0 && !log.contains("a guard refuses circuits"), "{braked}\n{log}");
+    assert!(throttled == 0 && !log.contains("a guard refuses circuits"), "{throttled}\n{log}");
     assert!(outcomes.is_full_service(), "{outcomes}\n{log}");
     assert_eq!(site.relays_added(), [].into());
     assert_eq!(site.marked_by(), [""; 0]);

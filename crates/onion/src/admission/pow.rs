@@ -62,12 +62,6 @@ use crate::puzzle::v1::ClaimedProof;
 use crate::rendezvous::dispatch::{Destination, Dispatcher};
 use crate::status::PowStatus;
 
-/// A client's unverified solution, with the seed that it refers to.
-struct SolutionClaim {
-    seed: Arc<LiveSeed>,
-    proof: ClaimedProof,
-}
-
 /// The proof-of-work state that the cores of a service share.
 pub struct PowDefence {
     /// The seeds for which solutions are accepted.
@@ -153,8 +147,8 @@ impl PowDefence {
         payload: &IntroduceHandshakePayload,
     ) -> Result<Option<Priority>, IntroductionError> {
         let proof = v1::proof(payload).filter(|proof| self.queue.counts(proof.effort()));
-        match proof.and_then(|proof| self.pair_with_seed(proof)) {
-            Some(claim) => Ok(Some(Priority::draw(self.verify(&claim)?, &mut rand::rng()))),
+        match proof.as_ref().map_or(Ok(None), |proof| self.verify(proof))? {
+            Some(effort) => Ok(Some(Priority::draw(effort, &mut rand::rng()))),
             None => Ok((!self.queue.refuses_unpaid(1)).then_some(Priority::UNPAID)),
         }
     }
@@ -306,20 +300,15 @@ impl PowDefence {
         })
     }
 
-    /// Pairs a solution with its seed. Returns `None` if this process does not know the seed.
-    fn pair_with_seed(&self, proof: ClaimedProof) -> Option<SolutionClaim> {
-        let seeds = self.seeds.read();
-        let Some(seed) = seeds.iter().find(|seed| seed.head == proof.seed_head()) else {
+    /// Verifies a solution, and returns the effort that it proves; `None` if this process does not
+    /// know its seed. The nonce is recorded only after the verification, so wrong solutions fill no
+    /// memory and take no lock.
+    fn verify(&self, proof: &ClaimedProof) -> Result<Option<u32>, IntroductionError> {
+        let seed = self.seeds.read().iter().find(|seed| seed.head == proof.seed_head()).cloned();
+        let Some(seed) = seed else {
             self.invalid_total.fetch_add(1, Relaxed);
-            return None;
+            return Ok(None);
         };
-        Some(SolutionClaim { seed: Arc::clone(seed), proof })
-    }
-
-    /// Verifies a solution, and returns the effort that it proves. The nonce is recorded only after
-    /// the verification, so wrong solutions fill no memory and take no lock.
-    fn verify(&self, claim: &SolutionClaim) -> Result<u32, IntroductionError> {
-        let SolutionClaim { seed, proof } = claim;
         if !seed.verifier.accepts(proof) {
             self.invalid_total.fetch_add(1, Relaxed);
             return Err(IntroductionError::WrongSolution);
@@ -330,7 +319,7 @@ impl PowDefence {
             return Err(IntroductionError::Replay);
         }
         self.verified_total.fetch_add(1, Relaxed);
-        Ok(effort)
+        Ok(Some(effort))
     }
 
     /// Begins the rendezvous of a client that has left the queue.

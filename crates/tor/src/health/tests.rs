@@ -61,7 +61,7 @@ struct Tally {
     /// Clients that got no turn, or no stem in five attempts.
     lost: u64,
     /// The clients that got no turn.
-    braked: u64,
+    throttled: u64,
     /// Clients whose first stem led through a relay that is slow or builds nothing.
     harmed: u64,
 }
@@ -157,7 +157,7 @@ impl World {
         tally.clients += 1;
         for attempt in 0..5 {
             if !self.take_turn() {
-                tally.braked += 1;
+                tally.throttled += 1;
                 break;
             }
             let path = self.choose(None);
@@ -252,7 +252,7 @@ fn guards_that_refuse_at_random_hold_no_client_back() {
         each_seed(|world| {
             world.troubles.extend([0, 1].map(|guard| (guard, Trouble::Refuses(share))));
             let tally = world.run(600, true);
-            assert_eq!(tally.braked, 0, "{share}: {tally:?}");
+            assert_eq!(tally.throttled, 0, "{share}: {tally:?}");
         });
     }
 }

@@ -134,7 +134,7 @@ impl<'a> PowProcess<'a> {
     /// The effort that a solution counts as; `None` when it is refused.
     fn effort(&self, proof: &ProofOfWorkV1) -> Option<u32> {
         let claimed = v1::proof(&self.payload(0, Some(proof))).expect("the payload has a solution");
-        self.pow().pair_with_seed(claimed).map_or(Some(0), |claim| self.pow().verify(&claim).ok())
+        self.pow().verify(&claimed).ok().map(Option::unwrap_or_default)
     }
 
     /// The cookies of the clients that the core gets now, in their order.

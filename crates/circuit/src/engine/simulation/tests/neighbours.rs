@@ -18,7 +18,7 @@ fn slowest_download(name: &str, seconds: Range<u64>, add_others: fn(&mut Crowd))
         add_others(&mut crowd);
         let [before, after] = [seconds.start, seconds.end].map(|second| {
             crowd.world.run_until(Duration::from_secs(second));
-            Vec::from_iter(crowd.world.visitors[..12].iter().map(|one| one.received_bytes))
+            Vec::from_iter(crowd.world.visitors[..12].iter().map(|visitor| visitor.received_bytes))
         });
         let bytes = after.iter().zip(before).map(|(after, before)| after - before).min();
         bytes.expect("there are twelve") as f64 / 1000.0 / (seconds.end - seconds.start) as f64
@@ -105,8 +105,8 @@ fn a_crowd_at_one_service_leaves_another_its_pages() {
 fn group_rate(crowd: &mut Crowd, group: &str, seconds: Range<u64>) -> f64 {
     let [before, after] = [seconds.start, seconds.end].map(|second| {
         crowd.world.run_until(Duration::from_secs(second));
-        let visitors = crowd.world.visitors.iter().filter(|one| one.visit.group == group);
-        visitors.map(|one| one.received_bytes).sum::<usize>()
+        let visitors = crowd.world.visitors.iter().filter(|visitor| visitor.visit.group == group);
+        visitors.map(|visitor| visitor.received_bytes).sum::<usize>()
     });
     (after - before) as f64 / 1000.0 / (seconds.end - seconds.start) as f64
 }

@@ -28,8 +28,10 @@ const VISITS_PER_SECOND: f64 = 2.0;
 const CALM_SECONDS: u64 = 300;
 /// Introductions a second that an attacker can send.
 const FLOOD_RATE: u64 = 20_000;
+/// The effort that a core earns in a second.
+const CORE_EFFORT: u64 = 200;
 /// The effort a second of an attacker with 100 cores.
-const FLOOD_BUDGET: u64 = 20_000;
+const FLOOD_BUDGET: u64 = 100 * CORE_EFFORT;
 
 /// Introductions a second, their claimed effort, and whether they have solved the puzzle.
 #[derive(Clone, Copy)]

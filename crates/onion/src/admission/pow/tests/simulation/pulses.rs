@@ -3,11 +3,8 @@
 
 use std::fmt;
 
-use super::{FLOOD_RATE, Flood, STEPS_PER_SECOND};
+use super::{CORE_EFFORT, FLOOD_RATE, Flood, STEPS_PER_SECOND};
 use crate::limits::{POW_EFFORT_MAX, POW_SEED_SECONDS};
-
-/// The effort that a core earns in a second.
-pub(super) const CORE_EFFORT: u64 = 200;
 
 /// A series of equal pulses. Times are in steps.
 #[derive(Clone, Copy)]

@@ -8,11 +8,11 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
 use super::c_tor::CTorService;
-use super::pulses::{CORE_EFFORT, Pulses, SavingAttacker};
+use super::pulses::{Pulses, SavingAttacker};
 use super::service::SimulatedService;
 use super::{
-    CALM_SECONDS, FLOOD_RATE, FloodedService, STEPS_PER_SECOND, flood_minutes, seed, setting,
-    simulate,
+    CALM_SECONDS, CORE_EFFORT, FLOOD_RATE, FloodedService, STEPS_PER_SECOND, flood_minutes, seed,
+    setting, simulate,
 };
 use crate::limits::{POW_EFFORT_MAX, POW_EFFORT_MIN, POW_SEED_SECONDS};
 

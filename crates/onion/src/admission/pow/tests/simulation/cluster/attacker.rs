@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Instant;
 
+use super::super::CORE_EFFORT;
 use super::super::clients::VisitedService as _;
 use super::node::RENDEZVOUS_PER_SECOND;
 use super::world::{PointSet, SimulatedCluster};
@@ -12,8 +13,6 @@ use crate::limits::{POW_EFFORT_MAX, POW_EFFORT_MIN};
 const UNPAID_RATE: u64 = 1_800;
 /// Above this effort, the solvers of a surge limit its rate.
 const SURGE_EFFORT: u64 = 100;
-/// The effort that a core earns in a second.
-const CORE_EFFORT: u64 = 200;
 /// A pulse is just high and long enough to count as a flood. The pause lets the cluster forget it.
 const PULSE_RATE: u64 = 50;
 const PULSE_SECONDS: u64 = 6;
