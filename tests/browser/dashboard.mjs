@@ -15,7 +15,7 @@
 // The process has to run arti instances (their number is changed between 1 and 2) and one backend
 // or more: the last one is drained and put back. The circuit with the most streams is banned.
 // A step that needs something done to the process prints `please ...`, and waits for a line.
-// Exit code 0: every step has passed.
+// Exit code 0: every step has passed. Otherwise standard output names the step that has failed.
 
 import { once } from "node:events";
 import { appendFileSync, mkdirSync } from "node:fs";
@@ -60,11 +60,11 @@ async function step(name, run) {
   try {
     await run();
     if (violations.length > 0) throw new Error(violations.join("\n"));
-    console.log(`ok      ${name} (${((Date.now() - begin) / 1000).toFixed(1)} s)`);
+    console.error(`ok      ${name} (${((Date.now() - begin) / 1000).toFixed(1)} s)`);
   } catch (error) {
-    console.error(`FAILED  ${name}\n${error.message}\nat ${page?.url().split("#")[0]}`);
+    console.log(`FAILED  ${name}\n${error.message}\nat ${page?.url().split("#")[0]}`);
     const text = await page?.locator("body").innerText({ timeout: 2000 }).catch(() => "");
-    console.error(`--- the page says:\n${text?.slice(0, 1500)}\n---`);
+    console.log(`--- the page says:\n${text?.slice(0, 1500)}\n---`);
     await picture("failure").catch(() => {});
     process.exit(1);
   }
@@ -329,6 +329,50 @@ async function circuits() {
   await context.close();
 }
 
+async function questionsFit() {
+  const { y, height } = await page.locator("#questions").boundingBox();
+  check(y + height <= 640, `the three questions end at ${y + height} px, below a phone's screen`);
+}
+
+async function tablesFit(width) {
+  const cut = await page.locator(".scroll:has(> table)").evaluateAll((tables) =>
+    tables.filter((table) => table.scrollWidth > table.clientWidth).map((it) => it.innerText));
+  check(width < 1280 || cut.length === 0, `a table loses its last column: ${cut}`);
+}
+
+/** Put in the texts of a busy machine, which would otherwise come only by chance. */
+const showLongTexts = () => page.evaluate(() => {
+  const times = "<100 ms, 99% <500 ms";
+  for (const cell of document.querySelectorAll(".backends td:is(:nth-child(4), :nth-child(5))")) {
+    cell.textContent = times;
+  }
+  const [reachable, speed, limit] = document.querySelectorAll("#questions dl");
+  const fill = (list, facts) => list.replaceChildren(...facts.map(([label, value]) => {
+    const fact = list.firstElementChild.cloneNode(true);
+    [fact.firstElementChild.textContent, fact.lastElementChild.textContent] = [label, value];
+    return fact;
+  }));
+  fill(reachable, [
+    ["last served", "0 s ago"],
+    ["failed in 104 s", "12 of 154 (7%)"],
+    ["refused by defences", "3"],
+    ["answers abandoned", "4"],
+    ["backends not checked", "3, last reached 1 s to 101 s ago"],
+  ]);
+  const backend = [
+    ["…age/volumes/shop/_data/http.sock connect", times],
+    ["first byte", times],
+  ];
+  fill(speed, [...backend, ...backend, ["other backends", "1"]]);
+  fill(limit, [
+    ["evidence", "the relay of link 3 answered 12 of 20 new circuits late, although the network " +
+      "delivers its packets in time"],
+    ["to do", "if it lasts, use a cluster of several machines, or [single_onion] if the " +
+      "location may be public"],
+    ["capacity", "relays about 128 Mbit/s and 100% used, cores 50% used"],
+  ]);
+});
+
 /** Screenshots and axe at three widths; the dark scheme changes only colours, and needs one. */
 async function layouts() {
   for (const colorScheme of ["light", "dark"]) {
@@ -339,15 +383,16 @@ async function layouts() {
         await picture(`dashboard-${width}-${colorScheme}`);
         const wide = await page.evaluate(() => document.documentElement.scrollWidth);
         check(wide <= width, `the page is ${wide} px wide and scrolls sideways`);
-        const { y, height } = await page.locator("#questions").boundingBox();
-        check(y + height <= 640, `the three questions end at ${y + height} px, below a phone's screen`);
+        await questionsFit();
         await page.evaluate(() => {
           for (const details of document.querySelectorAll("details")) details.open = true;
         });
-        const cut = await page.locator(".scroll:has(> table)").evaluateAll((tables) =>
-          tables.filter((table) => table.scrollWidth > table.clientWidth).map((it) => it.innerText));
-        check(width < 1280 || cut.length === 0, `a table loses its last column: ${cut}`);
+        await tablesFit(width);
         await accessible("the dashboard");
+        await page.evaluate("disconnect(); clearTimeout(oldTimer)");
+        await showLongTexts();
+        await questionsFit();
+        await tablesFit(width);
       });
       await context.close();
     }

@@ -22,8 +22,8 @@ pub fn dashboard_steps(browser: &str) -> Option<Command> {
     Some(node)
 }
 
-/// Runs the steps, and calls `act` with each thing that they want done to the process. Returns what
-/// they have printed, as an error if one has failed.
+/// Runs the steps, and calls `act` with each thing that they want done to the process. Returns
+/// their summary, as an error if one has failed.
 pub fn run(node: &mut Command, mut act: impl FnMut(&str)) -> Result<String, String> {
     let piped = node.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::inherit());
     let mut child = piped.spawn().expect("node runs");

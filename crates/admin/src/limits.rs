@@ -155,6 +155,9 @@ pub(crate) const PAGES_STRIP_MAX: usize = 64;
 /// The dashboard truncates error messages, reasons and event texts to this many characters.
 pub(crate) const PAGES_TEXT_CHARS_MAX: usize = 500;
 
+/// The longest label of a figure that the dashboard shows whole: one line on a phone.
+pub(crate) const PAGES_LABEL_CHARS_MAX: usize = 40;
+
 /// Longest lifetime of a *verdict*: a mark that bans or prefers a client's circuit. The limit is a
 /// day, because no client's circuit lives longer.
 pub const VERDICT_SECONDS_MAX: u64 = 24 * 3600;

@@ -162,6 +162,8 @@ const CONNECTING = "Connecting again.";
 const LOGGED_OUT = "Your login has ended.";
 
 const title = document.title;
+/** When the page appeared. Through Tor, that can be many seconds after it was asked for. */
+const shownAt = Date.now();
 let events = null;
 let cause = SILENT;
 let updatedAt = new Date();
@@ -202,7 +204,7 @@ function listen() {
     const fresh = document.createElement("template");
     fresh.innerHTML = event.data;
     keepInPlace(() => {
-      if (performance.now() > NOTICE_MS) document.querySelector("#notice:not(.bad)")?.remove();
+      if (Date.now() - shownAt > NOTICE_MS) document.querySelector("#notice:not(.bad)")?.remove();
       patchChildren(live, fresh.content);
       complete();
     });
