@@ -60,6 +60,8 @@ fn the_charts_agree_with_the_visits_across_a_reload_changes_of_turbo_and_an_upgr
     let backends = vec![echo()];
     let spec = |lines: &str| Spec {
         backends: backends.clone(),
+        // The staying visitor is silent for half a minute if another one's introduction is lost.
+        top_lines: "drain_s = 300".to_owned(),
         service_lines: format!("allow_unknown_ports = true\n{lines}"),
         turbo_lines: format!("[admin]\nlisten = \"127.0.0.1:{port}\"\nonion = true"),
         ..Spec::default()
@@ -79,7 +81,8 @@ fn the_charts_agree_with_the_visits_across_a_reload_changes_of_turbo_and_an_upgr
             let (user, length) = (fresh_user(), rng.random_range(1..30));
             let open = || client.stream(&service.onion, 80, &user).ok();
             let mut stream = wait_until("a visitor is served", 120, open).expect("it serves");
-            assert!(echoes(&mut stream, length) && echoes(&mut staying, 1));
+            assert!(echoes(&mut stream, length), "a new visitor\n{}", service.log());
+            assert!(echoes(&mut staying, 1), "the staying visitor\n{}", service.log());
             (visits, bytes) = (visits + 1, bytes + length as u64 + 1);
             if rng.random() {
                 assert!(client.stream(&service.onion, 81, &user).is_err(), "it is not served");

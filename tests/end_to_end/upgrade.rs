@@ -7,12 +7,32 @@ use rustbalance_lab::wait_until;
 
 use crate::clients::try_run;
 use crate::service::{Service, Spec};
-use crate::upgrading::{process, serving, under_requests, upgrade, upgrade_under_requests};
+use crate::upgrading::{
+    process, serving, take_over, under_requests, upgrade, upgrade_under_requests,
+};
 
 #[test]
 fn an_upgrade_loses_no_request() {
     let (lab, _) = crate::lab();
     upgrade_under_requests(lab, 2);
+}
+
+/// Proves that the new process waits for the reload, and keeps its settings.
+#[test]
+fn an_upgrade_right_after_a_reload_takes_over() {
+    let (lab, client) = crate::lab();
+    let service = Service::start(lab, &Spec::default());
+    let with_pow =
+        Spec { service_lines: "[service.pow]\nenabled = true".to_owned(), ..Spec::default() };
+    service.configure(lab, &with_pow);
+    let ((), (fetched, failed)) = under_requests(client, &service.onion, |_| {
+        service.signal(Signal::SIGHUP);
+        take_over(lab, &service);
+    });
+    assert!(fetched > 0 && failed.is_empty(), "{failed:?}\n{}", service.log());
+    assert!(service.log().contains("has new settings"), "{}", service.log());
+    assert!(service.service_status()["pow"].is_object(), "{:#}", service.status());
+    kill(process(serving(&service).expect("it answers")), Signal::SIGTERM).expect("it runs");
 }
 
 /// Have a new process started that is to take over from this one; its number.

@@ -72,7 +72,8 @@ fn the_status_shows_a_failed_reload_and_a_pending_restart_until_they_are_mended(
         assert_eq!(answer.code, code, "{answer:?}");
         process.status().expect("it answers")
     };
-    let clean = json!({ "failed_at": null, "problem": null, "needs_restart": [] });
+    let clean =
+        json!({ "failed_at": null, "problem": null, "needs_restart": [], "unpublished": [] });
 
     let status = reload("drain_s = 7\nctor.instances = 1", &["b"], 0)["reload"].take();
     assert_eq!(status["needs_restart"], json!(["drain_s", "[ctor] instances"]));

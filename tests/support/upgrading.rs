@@ -143,7 +143,7 @@ pub fn take_over(lab: &Lab, service: &Service) -> u64 {
     kill(process(serving(service).expect("it answers")), Signal::SIGUSR2).expect("it runs");
     wait_until("a new process has taken over", 180, || {
         let log = service.log();
-        assert!(!log[before..].contains("this process continues"), "{log}");
+        assert!(!log[before..].contains("was started to take over has ended"), "{log}");
         log[before..].contains("took over: ").then_some(())
     })
     .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));

@@ -58,6 +58,13 @@ pub(crate) const SERVICE_POLL_MS: u64 = 100;
 /// time, the command reports a failed upgrade.
 pub(crate) const UPGRADE_START_SECONDS_MAX: u64 = 30;
 
+/// How long the new process of an upgrade waits for the old one to publish a reload: a minute for
+/// the introduction points, and two for the uploads.
+pub(crate) const UPGRADE_RELOAD_SECONDS_MAX: u64 = 180;
+
+/// The poll interval of that wait. Each poll makes a whole status.
+pub(crate) const UPGRADE_RELOAD_POLL_MS: u64 = 250;
+
 /// How long `rustbalance upgrade` waits for the old process to notice that the new one has failed.
 pub(crate) const UPGRADE_ROLLBACK_SECONDS_MAX: u64 = 5;
 

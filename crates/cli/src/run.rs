@@ -25,7 +25,7 @@ use crate::procfs::ProcessId;
 use crate::reload::Reloader;
 use crate::signals::{BlockedSignals, SignalCommand, Signals};
 use crate::systemd::{Notifier, feed_watchdog, hang_timeout, is_supervised};
-use crate::upgrade::ReportSender;
+use crate::upgrade::{ReportSender, is_reloading, wait_for_reload};
 use crate::{allocator, configuration, log_writer, passed, passphrase, target};
 
 enum Failure {
@@ -68,12 +68,14 @@ fn serve(
         .build()
         .map_err(signal_failure)?;
     let (reload_sender, reload_requests) = tokio::sync::mpsc::channel(1);
-    let signals = {
+    let mut signals = {
         let _context = runtime.enter();
         Signals::new(reload_requests).map_err(signal_failure)?
     };
     drop(blocked_signals);
-    let config = configuration::from_run_args(args).map_err(Failure::Config)?;
+    let Some(config) = runtime.block_on(read_config(args, &mut signals, reports))? else {
+        return Ok(());
+    };
     trust_group(&config);
     // Only with its own file: a trial must not publish with the keys of the package's service.
     if args.config.as_ref().is_some_and(|file| target::is_same_file(PACKAGE_FILE.as_ref(), file)) {
@@ -120,6 +122,25 @@ fn serve(
             .map_err(Failure::Failed)
     };
     runtime.block_on(serving)
+}
+
+/// Reads the configuration. With `--take-over`, first lets the old process finish a reload, and
+/// returns `None` if this process is told to end meanwhile.
+async fn read_config(
+    args: &RunArgs,
+    signals: &mut Signals,
+    reports: &mut ReportSender,
+) -> Result<Option<FullConfig>, Failure> {
+    let config = configuration::from_run_args(args).map_err(Failure::Config)?;
+    let socket = config.admin_socket();
+    if !args.take_over || !is_reloading(&socket) {
+        return Ok(Some(config));
+    }
+    if wait_for_reload(&socket, signals, reports).await.is_break() {
+        return Ok(None);
+    }
+    // The operator may have reloaded again, and this process must not undo that.
+    configuration::from_run_args(args).map(Some).map_err(Failure::Config)
 }
 
 /// With `--take-over`, fails if the old process runs another configuration. The check is skipped if

@@ -85,7 +85,9 @@ impl Signals {
 
     pub(crate) async fn next(&mut self) -> SignalCommand {
         let interrupt = async { self.interrupt.as_mut()?.recv().await };
+        // A reload comes before an upgrade, which would refuse it.
         tokio::select! {
+            biased;
             _ = self.terminate.recv() => SignalCommand::End,
             Some(()) = interrupt => SignalCommand::End,
             _ = self.hangup.recv() => SignalCommand::Reload(None),

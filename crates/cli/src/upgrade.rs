@@ -10,6 +10,7 @@
 //! or does not start. The command then infers the outcome from `/proc`, the admin socket and the
 //! old process's event log.
 
+mod after_reload;
 mod reports;
 
 use std::io::Write as _;
@@ -25,6 +26,7 @@ use rustbalance_admin::client;
 use rustbalance_types::clock;
 use serde_json::Value;
 
+pub(crate) use self::after_reload::{is_reloading, wait_for_reload};
 pub(crate) use self::reports::ReportSender;
 use self::reports::{ReportReceiver, UpgradeReport};
 use crate::args::{EXIT_FAILED, Target};

@@ -50,6 +50,7 @@ pub(crate) fn full_status(components: &Components) -> FullStatus {
     status.pid = std::process::id();
     status.config_file = components.config_file.clone();
     status.reload = components.reload_status.lock().clone();
+    status.reload.unpublished = Vec::from_iter(registry.reloading_names());
     status.started_at = Some(rfc3339(cores.started_at));
     status.log_lines_lost_total = lost_lines::total();
     status.turbo_status = components.turbo.status();

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// What the reloads have left unapplied. A restart or an upgrade begins with neither field set.
+/// What the reloads have left unapplied. A restart or an upgrade begins with no field set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
@@ -13,6 +13,8 @@ pub struct ReloadStatus {
     pub problem: Option<String>,
     /// The keys that a reload has changed, and that take effect only at the next start.
     pub needs_restart: Vec<String>,
+    /// The services whose new settings are not on the HSDirs yet.
+    pub unpublished: Vec<String>,
 }
 
 impl ReloadStatus {

@@ -66,9 +66,16 @@ impl ReportSender {
         if crate::systemd::has_started(progress) {
             self.send(&UpgradeReport::TookOver);
             self.stream = None;
-        } else if !progress.text.is_empty() && progress.text != self.last_text {
-            self.last_text.clone_from(&progress.text);
-            self.send(&UpgradeReport::Progress(scrub(&progress.text).into_owned()));
+        } else if !progress.text.is_empty() {
+            self.step(&progress.text);
+        }
+    }
+
+    /// Reports what this process is doing, unless that was the last report.
+    pub(super) fn step(&mut self, text: &str) {
+        if text != self.last_text {
+            text.clone_into(&mut self.last_text);
+            self.send(&UpgradeReport::Progress(scrub(text).into_owned()));
         }
     }
 

@@ -445,6 +445,15 @@ impl ServiceRegistry {
         self.configured().iter().map(|shared| shared.name().to_owned()).collect()
     }
 
+    /// The new names of the services of which a reload is about to replace a generation.
+    pub(crate) fn reloading_names(&self) -> BTreeSet<String> {
+        let generations = self.current.borrow();
+        let mut onions = BTreeSet::new();
+        let serving = generations.iter().filter(|shared| shared.command() == RunCommand::Serve);
+        let newer = serving.filter(|shared| !onions.insert(&shared.onion));
+        newer.map(|shared| shared.name().to_owned()).collect()
+    }
+
     /// As [`Self::all`], without the services that were added at run time.
     pub(crate) fn all_configured(&self) -> Vec<Arc<ServiceShared>> {
         self.current.borrow().iter().filter(|shared| !shared.is_added).cloned().collect()

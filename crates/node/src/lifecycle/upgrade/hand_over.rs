@@ -195,7 +195,7 @@ impl HandOverHandler {
         // While this guard lives, the operator cannot lock the keys.
         let key_locks = vault.lock_count();
         let facts = OfferFacts {
-            is_reloading: is_reloading(registry),
+            is_reloading: !registry.reloading_names().is_empty(),
             key_locks: *key_locks,
             has_locked_keys: vault.unlocker().is_locked()
                 && registry.served().iter().any(|shared| shared.is_locked()),
@@ -304,33 +304,4 @@ fn allows_standby(configured: &[Arc<ServiceShared>]) -> bool {
         status.stands_by || !status.is_up
     };
     configured.is_empty() || configured.iter().any(is_unpublished)
-}
-
-/// Whether a reload is about to replace a service with a newer generation.
-fn is_reloading(registry: &ServiceRegistry) -> bool {
-    serving(registry).count() > registry.served().len()
-}
-
-#[cfg(test)]
-mod tests {
-    use crate::run_command::RunCommand;
-    use crate::services::registry::testing::{registry, service};
-    use rustbalance_onion::service::permit::Reason;
-
-    use super::is_reloading;
-
-    #[test]
-    fn a_service_changes_until_its_older_generation_is_told_to_go() {
-        let directory = tempfile::tempdir().expect("a temporary directory");
-        let registry = registry(directory.path());
-        let [old, other, new] = [("a", "old"), ("b", "other"), ("a", "new")]
-            .map(|(key, name)| service(&registry, key, name));
-        registry.add(vec![std::sync::Arc::clone(&old), other]);
-        assert!(!is_reloading(&registry));
-        registry.add(vec![new]);
-        assert!(is_reloading(&registry));
-        old.service.permit.withhold(Reason::Replaced, None);
-        old.advance_to(RunCommand::HandedOver);
-        assert!(!is_reloading(&registry));
-    }
 }

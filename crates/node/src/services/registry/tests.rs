@@ -22,11 +22,14 @@ fn of_an_address_the_generation_that_publishes_is_served() {
     let [old, other, new] = [("a", "old"), ("b", "other"), ("a", "new")]
         .map(|(key, name)| service(&registry, key, name));
     registry.add(vec![Arc::clone(&old), other]);
+    assert!(registry.reloading_names().is_empty());
     registry.add(vec![new]);
     assert_eq!(served(&registry), ["old", "other"]);
     old.service.permit.withhold(Reason::Replaced, None);
     assert_eq!(served(&registry), ["new", "other"]);
+    assert_eq!(Vec::from_iter(registry.reloading_names()), ["new"]);
     old.advance_to(RunCommand::HandedOver);
+    assert!(registry.reloading_names().is_empty());
     assert_eq!((served(&registry).len(), registry.all().len()), (2, 3));
     registry.remove(&old);
     assert_eq!(registry.all().len(), 2);
