@@ -285,6 +285,11 @@ impl Node {
         !self.member.current().lost().is_empty()
     }
 
+    /// Whether the cluster has evicted a machine, which may not have heard of that.
+    pub fn has_evicted_machines(&self) -> bool {
+        self.member.current().has_evicted_any()
+    }
+
     /// Whether a known machine is silent, away or lost.
     pub fn misses_machines(&self) -> bool {
         let (heard, known) = self.count_machines();

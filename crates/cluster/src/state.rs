@@ -176,6 +176,11 @@ impl State {
         self.lost.iter().map(label).collect()
     }
 
+    /// Whether any machine was evicted.
+    pub(crate) fn has_evicted_any(&self) -> bool {
+        !self.evicted.is_empty()
+    }
+
     /// Whether a machine was evicted after this log index.
     pub(crate) fn was_evicted_after(&self, machine: Name32, after: u64) -> bool {
         self.evicted.iter().any(|(evicted, at)| *evicted == machine && *at > after)
