@@ -192,12 +192,10 @@ fn read_ticket(argument: Option<&str>, fd: Option<RawFd>) -> anyhow::Result<Stri
     }
 }
 
-/// Runs `cluster status`. Exits with 1 if this process is not a cluster node, if the cluster has no
-/// quorum, or if it cannot publish for lack of keys.
+/// Runs `cluster status`. Exits with 1 if this process is not a cluster node, or unless the cluster
+/// [works](is_working).
 fn show_status(target: &Target, as_json: bool) -> ExitCode {
-    let is_healthy = |status: &FullStatus| {
-        status.cluster.as_ref().is_some_and(|cluster| cluster.quorum && !lacks_keys(cluster))
-    };
+    let is_healthy = |status: &FullStatus| status.cluster.as_ref().is_some_and(is_working);
     let render = |full: &FullStatus| {
         if as_json {
             return json(&full.cluster);
@@ -206,6 +204,11 @@ fn show_status(target: &Target, as_json: bool) -> ExitCode {
         problems.map(|text| text + "\n").collect::<String>() + &format_nodes(full)
     };
     show_and_judge(target, client::status, render, is_healthy)
+}
+
+/// Whether the cluster has a quorum, the keys to publish, and a node that serves each service.
+fn is_working(status: &ClusterStatus) -> bool {
+    status.quorum && !lacks_keys(status) && status.unserved.is_empty()
 }
 
 /// Whether the cluster has no publisher, and no node can sign descriptors ([`KeysState::Open`]).
@@ -267,7 +270,9 @@ fn format_status(status: &ClusterStatus) -> String {
     let reason = |peer: &NodeStatus| Some(format!("{}: {}\n", peer.node, peer.reason.as_ref()?));
     let reasons: String = members.iter().filter_map(reason).collect();
     let table = node_table(status);
-    state + &missing + &lost + &away + &table + &reasons + &format_hydra(&status.hydra)
+    let unserved = |name: &String| format!("{name}: no published node can serve its visitors\n");
+    let unserved: String = status.unserved.iter().map(unserved).collect();
+    state + &unserved + &missing + &lost + &away + &table + &reasons + &format_hydra(&status.hydra)
 }
 
 /// Formats a table of the cluster's nodes.
@@ -311,7 +316,17 @@ mod tests {
     use rustbalance_status::{HydraState, NodeRole, testing};
     use serde_json::json;
 
-    use super::format_status;
+    use super::{format_status, is_working};
+
+    #[test]
+    fn a_cluster_that_serves_no_visitor_fails_and_names_the_service() {
+        let status = json!({ "cluster": { "role": "leader", "quorum": true, "publisher": "a" } });
+        let mut cluster = testing::status(status).cluster.expect("the status has a cluster");
+        assert!(is_working(&cluster));
+        cluster.unserved = vec!["shop".to_owned()];
+        assert!(!is_working(&cluster));
+        assert!(format_status(&cluster).contains("shop: no published node can serve"));
+    }
 
     #[test]
     fn people_read_who_publishes_and_which_node_is_silent() {

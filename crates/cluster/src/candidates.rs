@@ -163,6 +163,7 @@ pub(crate) mod tests {
             accepted: None,
             lacks_points: false,
             pow_effort: None,
+            standing: Default::default(),
             points: vec!["a point".to_owned()],
         }
     }

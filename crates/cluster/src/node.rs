@@ -501,9 +501,10 @@ impl Node {
     /// Ask other members to serve `clients`, whose introductions for `onion` this member has
     /// received. Returns the clients that no member has accepted.
     pub async fn refer(&self, onion: &str, clients: Vec<String>) -> Vec<String> {
-        let can_serve = |served: &Served| served.onion == onion && candidates::is_serving(served);
+        let can_serve = |served: &&Served| served.onion == onion && candidates::is_serving(served);
         let peers = self.live_peers().into_iter();
-        let able = peers.filter(|(_, serves)| serves.iter().any(can_serve)).map(|(id, _)| id);
+        let able =
+            peers.filter_map(|(id, serves)| Some((id, serves.iter().find(can_serve)?.standing)));
         self.member.refer(&able.collect(), onion, clients).await
     }
 

@@ -12,6 +12,7 @@ pub mod vault;
 use std::collections::BTreeMap;
 
 use rustbalance_policy::roulette::Kept;
+use rustbalance_policy::standing::BackendStanding;
 use serde::{Deserialize, Serialize};
 
 use self::key_request::KeyRequest;
@@ -99,6 +100,9 @@ pub struct Served {
     /// The proof-of-work effort that the member's load requires, if it is above 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pow_effort: Option<u32>,
+    /// Whether the member's backends time out or stay silent.
+    #[serde(default, skip_serializing_if = "BackendStanding::answers")]
+    pub standing: BackendStanding,
     /// The instances' introduction points, encoded as text. Only the publisher parses them.
     pub points: Vec<String>,
 }

@@ -19,6 +19,7 @@ use std::time::Duration;
 use crate::cores::Cores;
 #[cfg(feature = "fault-injection")]
 use crate::fault::inject_into_data_core;
+use crate::health::standing::percent_elsewhere;
 use crate::list_tasks::for_each;
 use crate::network::stacks::Stacks;
 use crate::run_command::RunCommand;
@@ -29,6 +30,7 @@ use rustbalance_onion::instance_table::LocalInstance;
 use rustbalance_onion::{
     InstanceEntry, InstanceTask, Instances, ServeStream, Service, SessionStream,
 };
+use rustbalance_policy::standing::StandingState;
 use rustbalance_proxy::handoff::Handoff;
 use rustbalance_proxy::{ServiceProxy, StreamOutcome};
 use rustbalance_runtime::{self as runtime, CoreId, pinning};
@@ -97,6 +99,8 @@ struct StreamProxy {
     proxy: Arc<ServiceProxy>,
     /// The onion side of the service, which knows whether another machine serves.
     service: Arc<Service>,
+    /// Whether another node has better backends.
+    standing: Arc<Mutex<StandingState>>,
     /// The instance that the streams belong to; it holds their counters.
     local: Arc<LocalInstance>,
     /// Counts this core's streams, so that listeners can choose the least busy core.
@@ -111,6 +115,34 @@ struct StreamProxy {
 #[derive(Clone)]
 struct SharedStreamProxy(Arc<StreamProxy>);
 
+impl StreamProxy {
+    /// C tor's client keeps a circuit whose streams fail. So this closes the circuit if another
+    /// machine has a better backend: the client then connects again, and can reach that machine.
+    /// `answers_before` is the count of the backends' answers when the stream began.
+    fn close_failed_circuit(
+        &self,
+        circuit: CircuitId,
+        outcome: StreamOutcome,
+        answers_before: u64,
+    ) {
+        let found_no_backend = matches!(
+            outcome,
+            StreamOutcome::Refused(EndReason::ConnectRefused | EndReason::Timeout)
+        );
+        let was_silent = self.proxy.request_counts().answers_total == answers_before;
+        if !found_no_backend && !was_silent {
+            return;
+        }
+        let standing = self.standing.lock().clone();
+        if was_silent && standing.passes_clients_on() {
+            // A busy client has sent further requests while this one waited.
+            self.local.close_waiting_circuit(circuit.serial);
+        } else if found_no_backend && percent_elsewhere(&self.service, &standing) == 100 {
+            self.local.close_circuit_of_last_stream(circuit.serial);
+        }
+    }
+}
+
 impl ServeStream for SharedStreamProxy {
     fn serve(
         &self,
@@ -124,21 +156,14 @@ impl ServeStream for SharedStreamProxy {
         async move {
             // The stream counts towards this core's load until the guard is dropped.
             let _count_guard = count_guard;
-            let StreamProxy { proxy, service, local, finishes_streams, .. } = &*shared;
+            let StreamProxy { proxy, local, finishes_streams, .. } = &*shared;
             if finishes_streams.load(Ordering::Relaxed) {
                 // Rejecting a stream fails only when the circuit has failed.
                 return drop(stream.reject(EndReason::Done).await);
             }
+            let answers_before = proxy.request_counts().answers_total;
             let outcome = Arc::clone(proxy).serve(stream, &local.counters, instance).await;
-            // C tor's client keeps a circuit whose streams are refused. So close the circuit: the
-            // client then connects again, and can reach a machine that has a backend.
-            let found_no_backend = matches!(
-                outcome,
-                StreamOutcome::Refused(EndReason::ConnectRefused | EndReason::Timeout)
-            );
-            if found_no_backend && service.table.best_percent_elsewhere() == 100 {
-                local.close_circuit_of_last_stream(circuit.serial);
-            }
+            shared.close_failed_circuit(circuit, outcome, answers_before);
         }
     }
 
@@ -358,6 +383,7 @@ impl DataCore {
         let proxy = SharedStreamProxy(Arc::new(StreamProxy {
             proxy: Arc::clone(&service.proxy),
             service: Arc::clone(&service.service),
+            standing: Arc::clone(&service.standing),
             local: Arc::clone(&local),
             handoff: Arc::clone(&self.listeners.handoff),
             finishes_streams: Arc::clone(&service.finishes_streams),

@@ -17,10 +17,13 @@
 //! A machine that has one dead port and one that works keeps its clients and half its share, unless
 //! another machine serves every port. If all instances that have points would give up their share,
 //! all keep it.
+//!
+//! Backends that time out or stay silent move clients, but no share: see [`standing`].
 
 pub(crate) mod bottleneck;
 pub(crate) mod recent;
 pub mod serving;
+pub(crate) mod standing;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -144,13 +147,17 @@ pub async fn watch(
     let mut share = MachineShare::default();
     let mut watched = Vec::new();
     let mut logged = None;
+    let mut passed_on = false;
     loop {
         let command = *command.borrow();
         let state = serving::check(service, stacks, overload, command);
         let now = clock::now();
         log_change(service, &state, &mut logged);
-        let others_percent = service.service.table.best_percent_elsewhere();
-        service.service.referrals.prefer(prefers_others(&state, others_percent));
+        let standing = standing::check(service, now);
+        standing::log_change(service, &standing, &mut passed_on);
+        let others_percent = standing::percent_elsewhere(&service.service, &standing);
+        let passes_on = standing.passes_clients_on() || prefers_others(&state, others_percent);
+        service.service.referrals.prefer(passes_on);
         let percent = share.percent(&state, others_percent, now);
         // Without another instance that could take the share, a new descriptor would help no
         // client.

@@ -42,6 +42,8 @@ pub(crate) struct Flow {
     bytes_total: AtomicU64,
     /// Whether this stands for a wait for delivery, whose `bytes_total` only marks progress.
     is_delivery: bool,
+    /// Whether the client has got a byte.
+    is_answered: AtomicBool,
     /// Whether writing to the client is blocked.
     is_outward_blocked: AtomicBool,
     /// Whether bytes from the client wait, because they are not being read.
@@ -67,6 +69,9 @@ impl Flow {
     /// Records a write to the client: `written` is the number of bytes, or `None` if pending.
     pub(crate) fn note_outward(&self, written: Option<usize>) {
         self.note(written, &self.is_outward_blocked, written.is_none());
+        if written.is_some_and(|bytes| bytes > 0) {
+            self.is_answered.store(true, Ordering::Relaxed);
+        }
     }
 
     /// Records a read from the client: `received` is the number of bytes, or `None` if pending.
@@ -75,6 +80,12 @@ impl Flow {
     /// bytes, the reader has stopped, and this direction counts as blocked.
     pub(crate) fn note_inward(&self, received: Option<usize>) {
         self.note(received, &self.is_inward_blocked, received.is_some_and(|bytes| bytes > 0));
+    }
+
+    /// Whether the stream has carried nothing but a short request.
+    fn only_waits(&self) -> bool {
+        !self.is_answered.load(Ordering::Relaxed)
+            && self.payload_bytes() <= limits::WAITING_REQUEST_BYTES_MAX
     }
 
     fn payload_bytes(&self) -> u64 {
@@ -429,6 +440,16 @@ impl OpenCircuits {
             circuit.streams() <= 1 && circuit.delivering_since_ms().is_none()
         };
         if let Some(circuit) = self.by_serial.lock().get(&serial).filter(is_unused) {
+            circuit.request_close();
+        }
+    }
+
+    /// Asks a circuit to close, unless one of its streams has got an answer or carries an upload.
+    pub(crate) fn close_if_only_waiting(&self, serial: u32) {
+        let Some(circuit) = self.by_serial.lock().get(&serial).cloned() else { return };
+        let mut flows = circuit.flows.lock();
+        circuit.remove_ended(&mut flows);
+        if circuit.delivering_since_ms().is_none() && flows.iter().all(|flow| flow.only_waits()) {
             circuit.request_close();
         }
     }

@@ -6,6 +6,7 @@
 //! | [`hydra`] | whether an instance is flooded, and which unpublished instance replaces it |
 //! | [`roulette`] | which nodes' points the descriptors list ([`roulette::Scheduler::decide`]) |
 //! | [`serving`] | whether a new client gets through to a service, and if not, why |
+//! | [`standing`] | whether a node's backends are worse than those of another node |
 //! | [`turbo`] | which instance is added, drained or removed next |
 //!
 //! Each state machine takes time and randomness as arguments, so a test drives it with a list of
@@ -16,4 +17,5 @@ pub mod hydra;
 pub mod limits;
 pub mod roulette;
 pub mod serving;
+pub mod standing;
 pub mod turbo;

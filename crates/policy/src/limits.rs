@@ -163,3 +163,27 @@ pub(crate) const SERVING_BACKEND_MS: u64 = 10_000;
 /// second. So a shortage that lasts this long comes from a limit that is too low, or from a flood
 /// that outruns the closing.
 pub(crate) const SERVING_MEMORY_MS: u64 = 20_000;
+
+// The limits of `standing`: when a node leaves its clients to nodes with better backends.
+
+/// How long a port's connections must go on failing after one has timed out. With the default
+/// time-out, nothing has then connected for 10 s.
+pub(crate) const STANDING_TIMEOUTS_MS: u64 = 5_000;
+
+/// So many requests must wait without an answer. A single one may be a long poll or an upload.
+pub(crate) const STANDING_REQUESTS_MIN: u64 = 2;
+
+/// How long those requests must wait while no other is answered.
+pub(crate) const STANDING_SILENCE_MS: u64 = 10_000;
+
+/// The shortest rest of silent backends while another node is better.
+pub(crate) const STANDING_REST_SECONDS_MIN: u64 = 60;
+
+/// The longest rest, given enough clients.
+pub(crate) const STANDING_REST_SECONDS_MAX: u64 = 600;
+
+/// A published node passes so many clients on during a rest. Otherwise each visitor of a quiet
+/// service would be a trial.
+pub(crate) const STANDING_REST_CLIENTS_MIN: u64 = 20;
+
+const _: () = assert!(STANDING_REST_SECONDS_MIN <= STANDING_REST_SECONDS_MAX);

@@ -11,11 +11,11 @@
 //! Each stream has a [`StreamWatch`], which writes to its backend's [`BackendActivity`] at these
 //! events only. The watch takes no lock, and reads only the core's cached clock. The status reads
 //! the figures. They never affect the choice of a backend, because a client can make a backend look
-//! silent.
+//! silent. A node of a cluster chooses its clients' node by the [`RequestCounts`].
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::{Duration, Instant};
 
 use rustbalance_runtime::time;
@@ -35,6 +35,9 @@ use crate::limits::{
 #[derive(Debug, Default)]
 pub(crate) struct ServiceAnswers {
     answered_total: AtomicU64,
+    checks_answered_total: AtomicU64,
+    /// See [`RequestCounts::requests_total`].
+    requests_total: AtomicU64,
     unanswered_total: AtomicU64,
     interrupted_total: AtomicU64,
     late_total: AtomicU64,
@@ -42,6 +45,16 @@ pub(crate) struct ServiceAnswers {
     cut_totals: [AtomicU64; 5],
     /// When a stream last got its first byte, in [`now_ms`]; 0 before the first.
     answered_at_ms: AtomicU64,
+}
+
+/// Two counts of a service's backends. They are silent while only the requests grow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RequestCounts {
+    /// The streams that have got a byte, and the health checks that have got the right answer.
+    pub answers_total: u64,
+    /// The streams that have waited for a first byte. A client that leaves early is taken off
+    /// again: it may expect no answer.
+    pub requests_total: u64,
 }
 
 /// The figures of one backend. Streams on all cores and health checks write them.
@@ -59,6 +72,8 @@ pub(crate) struct BackendActivity {
     asked_in_a_row: AtomicU64,
     /// When a stream last got its first byte, in [`now_ms`]; 0 before the first.
     answered_at_ms: AtomicU64,
+    /// Whether the last answer has come unasked, as the greeting of a mail server does.
+    speaks_first: AtomicBool,
     /// When the backend last accepted a stream or passed a check, in [`now_ms`]; 0 before that.
     reached_at_ms: AtomicU64,
     /// Why a connection or a check last failed, and when, in [`now_ms`].
@@ -82,6 +97,8 @@ enum AnswerPhase {
 pub(crate) struct StreamWatch {
     backend: Arc<BackendActivity>,
     phase: AnswerPhase,
+    /// Whether the stream is counted in [`RequestCounts::requests_total`].
+    is_request: bool,
     /// When the wait for the first byte began: at the client's first byte, or at the connection.
     waits_since: Instant,
     /// When the client last sent bytes before its answer. A slow upload is not the backend's delay.
@@ -113,6 +130,14 @@ impl ServiceAnswers {
 
     pub(crate) fn note_cut(&self, cut: Cut) {
         self.cut_totals[cut as usize].fetch_add(1, Relaxed);
+    }
+
+    pub(crate) fn request_counts(&self) -> RequestCounts {
+        let checks = self.checks_answered_total.load(Relaxed);
+        RequestCounts {
+            answers_total: self.answered_total.load(Relaxed) + checks,
+            requests_total: self.requests_total.load(Relaxed),
+        }
     }
 
     pub(crate) fn status(&self) -> AnswersStatus {
@@ -147,6 +172,11 @@ impl BackendActivity {
         self.reached_at_ms.store(now_ms(), Relaxed);
     }
 
+    /// Records that a health check has passed for which the backend had to send bytes.
+    pub(crate) fn note_check_answered(&self) {
+        self.service.checks_answered_total.fetch_add(1, Relaxed);
+    }
+
     /// Whether a stream has got its first byte within the time that an overdue check waits.
     pub(crate) fn has_recent_answer(&self) -> bool {
         let answered_at_ms = self.answered_at_ms.load(Relaxed);
@@ -177,15 +207,20 @@ impl BackendActivity {
 impl StreamWatch {
     /// Begins to follow a stream that has just connected to `backend`.
     pub(crate) fn new(backend: &Arc<BackendActivity>) -> StreamWatch {
-        StreamWatch {
+        let mut watch = StreamWatch {
             backend: Arc::clone(backend),
             phase: AnswerPhase::Connected,
+            is_request: false,
             waits_since: time::cached_now(),
             asked_at: time::cached_now(),
             bytes_in: 0,
             bytes_out: 0,
             cut: Some(Cut::Dropped),
+        };
+        if backend.speaks_first.load(Relaxed) {
+            watch.count_request();
         }
+        watch
     }
 
     /// Counts bytes from the client.
@@ -232,14 +267,29 @@ impl StreamWatch {
             return;
         }
         self.phase = AnswerPhase::Asked;
+        self.count_request();
         self.waits_since = time::cached_now();
         self.backend.asked_in_a_row.fetch_add(1, Relaxed);
         // If an earlier request is still unanswered, `asked_at_ms` keeps that request's time.
         let _ = self.backend.asked_at_ms.compare_exchange(0, now_ms(), Relaxed, Relaxed);
     }
 
+    fn count_request(&mut self) {
+        if !std::mem::replace(&mut self.is_request, true) {
+            self.backend.service.requests_total.fetch_add(1, Relaxed);
+        }
+    }
+
+    /// Whether the stream ends soon after the client's last byte, and not by the backend's doing.
+    fn is_withdrawn(&self) -> bool {
+        let waited = time::cached_now().saturating_duration_since(self.asked_at);
+        matches!(self.phase, AnswerPhase::Connected | AnswerPhase::Asked)
+            && waited < Duration::from_millis(BACKEND_SILENT_MS)
+    }
+
     fn note_answered(&mut self) {
         self.note_wait_over();
+        self.backend.speaks_first.store(self.phase == AnswerPhase::Connected, Relaxed);
         self.phase = AnswerPhase::Answered;
         self.backend.first_byte_times.note(self.waited());
         self.backend.asked_in_a_row.store(0, Relaxed);
@@ -266,6 +316,9 @@ impl Drop for StreamWatch {
         let backend = &self.backend;
         backend.bytes_in_total.fetch_add(self.bytes_in, Relaxed);
         backend.bytes_out_total.fetch_add(self.bytes_out, Relaxed);
+        if self.is_request && self.is_withdrawn() {
+            backend.service.requests_total.fetch_sub(1, Relaxed);
+        }
         if let Some(cut) = self.cut {
             backend.service.note_cut(cut);
         }
@@ -356,6 +409,40 @@ mod tests {
         drop(asking(&backend));
         assert!(falls_silent(&backend));
         assert_eq!(backend.service.status().unanswered_total, 2);
+    }
+
+    fn requests(backend: &BackendActivity) -> u64 {
+        backend.service.request_counts().requests_total
+    }
+
+    #[test]
+    fn a_request_counts_unless_its_client_leaves_right_after_its_last_byte() {
+        let backend = Arc::new(BackendActivity::default());
+        for (goes_on_sending, total) in [(true, 0), (false, 1)] {
+            let mut stream = asking(&backend);
+            assert_eq!(requests(&backend), 1);
+            stream.asked_at -= Duration::from_millis(BACKEND_SILENT_MS);
+            if goes_on_sending {
+                stream.add_in(10);
+            }
+            drop(stream);
+            assert_eq!(requests(&backend), total);
+        }
+        asking(&backend).note_backend_done(&Side::default());
+        assert_eq!(requests(&backend), 2, "a tunnel to a dead server closes at once");
+    }
+
+    #[test]
+    fn a_silent_client_is_a_request_only_to_a_backend_that_speaks_first() {
+        let backend = Arc::new(BackendActivity::default());
+        StreamWatch::new(&backend).add_out(1);
+        assert_eq!(requests(&backend), 0);
+        let mut greeted = StreamWatch::new(&backend);
+        assert_eq!(requests(&backend), 1);
+        greeted.add_in(10);
+        greeted.add_out(1);
+        let _idle = StreamWatch::new(&backend);
+        assert_eq!(requests(&backend), 1, "the last answer has followed a request");
     }
 
     #[test]

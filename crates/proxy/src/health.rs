@@ -263,6 +263,9 @@ impl WatchedEndpoint<'_> {
         {
             backend.activity.note_error(error.to_string());
         }
+        if result.is_ok() && (self.check.tls || self.check.request != CheckRequest::Tcp) {
+            backend.activity.note_check_answered();
+        }
         if result.is_ok() && !self.endpoint.verdict().is_down() {
             backend.note_healthy(&self.endpoint);
         }

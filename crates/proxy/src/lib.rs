@@ -87,6 +87,7 @@ use rustbalance_types::stream::{Apart, CircuitId, EndReason, IncomingStream, Par
 use rustbalance_types::sync::RwLock;
 use tokio::sync::watch;
 
+pub use self::activity::RequestCounts;
 use self::activity::{ServiceAnswers, StreamWatch};
 pub use self::backend::BackendAvailability;
 use self::backend::{Backend, BackendSlot, ConnectError};
@@ -442,6 +443,11 @@ impl ServiceProxy {
     /// Returns the status of every backend.
     pub fn status(&self) -> Vec<BackendStatus> {
         self.ports().iter().flat_map(Port::status).collect()
+    }
+
+    /// Returns the counts that show whether the backends are silent.
+    pub fn request_counts(&self) -> RequestCounts {
+        self.answers.request_counts()
     }
 
     /// Returns how many streams got an answer, and when the last one did.

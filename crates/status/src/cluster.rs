@@ -54,6 +54,9 @@ pub struct ClusterStatus {
     /// Services that are configured to get their keys from the cluster (`key = "cluster"`), and
     /// whose keys have not arrived. They are missing from the status document's `services`.
     pub services_without_keys: Vec<String>,
+    /// Services whose visitors no published node can serve, by itself or through another node.
+    #[serde(default)]
+    pub unserved: Vec<String>,
     /// The descriptors that were last published, by any node of the cluster.
     pub published: Vec<ClusterDescriptor>,
     /// The recent changes of the published nodes, oldest first.

@@ -2,6 +2,8 @@
 //! dropped and the consensus is hourly, so no relay notices a failure. Each test prints how long
 //! new and returning visitors were lost.
 
+mod backends;
+
 use std::cell::Cell;
 use std::net::SocketAddr;
 use std::process::Command;
@@ -202,12 +204,10 @@ fn a_planned_stop_of_the_drawn_node_loses_no_visitor() {
 #[test]
 fn the_drawn_node_is_cut_off_together_with_the_only_web_server() {
     let Some(cluster) = DrawnCluster::of(3) else { return };
-    let DrawnCluster { nodes, drawn, backend, .. } = &cluster;
+    let DrawnCluster { nodes, drawn, .. } = &cluster;
     let standbys = cluster.standbys();
     let mut matches = between_ports(nodes, &between(&[drawn, &standbys]));
-    let to_backend =
-        |node: &usize| format!("{} tcp dport {}", sent_by(&nodes[*node]), backend.port());
-    matches.extend(standbys.iter().map(to_backend));
+    matches.extend(cluster.packets_to_backend(&standbys));
     cluster.recovers_from(|| drop_packets(&matches));
 }
 

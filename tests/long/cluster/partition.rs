@@ -41,10 +41,15 @@ pub(crate) fn sent_by(node: &Node) -> String {
 
 /// Drops the packets of these `matches`, and no others.
 pub(crate) fn drop_packets(matches: &[String]) {
+    let rules = matches.iter().map(|packets| format!("  {packets} drop\n"));
+    load_rules("filter", &String::from_iter(rules));
+}
+
+/// Replaces all rules for outgoing packets with these, in a chain of this `kind`.
+pub(crate) fn load_rules(kind: &str, rules: &str) {
     let rules = format!(
         "table inet nodes\ndelete table inet nodes\ntable inet nodes {{\n chain out {{\n  type \
-         filter hook output priority 0;\n{} }}\n}}\n",
-        matches.iter().map(|packets| format!("  {packets} drop\n")).collect::<String>()
+         {kind} hook output priority 0;\n{rules} }}\n}}\n"
     );
     let mut nft = Command::new("nft");
     let mut nft = nft.args(["-f", "-"]).stdin(Stdio::piped()).spawn().expect("nft is installed");

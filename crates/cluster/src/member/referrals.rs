@@ -4,9 +4,11 @@
 //! serve that client. `Node::refer` chooses the members that are able to, and calls this module.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+
+use rustbalance_policy::standing::BackendStanding;
 
 use super::Member;
 use crate::command::MemberId;
@@ -21,24 +23,24 @@ impl Member {
         self.clients.store(clients, Ordering::Relaxed);
     }
 
-    /// Offers `clients` of an onion address to the reachable `candidates`, beginning with the
-    /// member that serves the fewest clients. Each client is given as its request, encoded as text.
-    /// Returns the clients that no member has taken.
+    /// Offers `clients` of an onion address to the reachable `candidates`, in the order of their
+    /// standings and then of their numbers of clients. Each client is given as its request, encoded
+    /// as text. Returns the clients that no member has taken.
     pub(crate) async fn refer(
         &self,
-        candidates: &BTreeSet<MemberId>,
+        candidates: &BTreeMap<MemberId, BackendStanding>,
         onion: &str,
         mut clients: Vec<String>,
     ) -> Vec<String> {
         let mut links = self.referral_links.lock().await;
-        links.retain(|id, _| candidates.contains(id));
-        let mut by_load: Vec<(Reverse<u64>, MemberId)> = {
+        links.retain(|id, _| candidates.contains_key(id));
+        let mut by_load: Vec<(Reverse<(BackendStanding, u64)>, MemberId)> = {
             let reports = self.last_reports.lock();
             let load = |id: &MemberId| reports.get(id).map_or(u64::MAX, |last| last.clients);
-            let candidates = candidates.iter().filter(|id| self.can_reach(**id));
-            candidates.map(|id| (Reverse(load(id)), *id)).collect()
+            let candidates = candidates.iter().filter(|(id, _)| self.can_reach(**id));
+            candidates.map(|(id, standing)| (Reverse((*standing, load(id))), *id)).collect()
         };
-        // The member with the fewest clients sorts last, and is popped first.
+        // The best member sorts last, and is popped first.
         by_load.sort_unstable();
         while !clients.is_empty()
             && let Some((_, id)) = by_load.pop()

@@ -294,6 +294,7 @@ fn requests_are_those_of_the_release() {
         accepted: Some(13),
         lacks_points: true,
         pow_effort: None,
+        standing: Default::default(),
         points: vec!["point".to_owned()],
     };
     let settings = BTreeMap::from([("intro_points".to_owned(), "3".to_owned())]);

@@ -13,11 +13,13 @@ use rustbalance_cluster::membership::MembershipStage;
 use rustbalance_cluster::node::Node;
 use rustbalance_onion::publish::fence::{Announced, Fence, NotAnnounced, Partition, PartitionRole};
 use rustbalance_onion::service::permit::Reason;
+use rustbalance_policy::standing::BackendStanding;
 use rustbalance_proxy::BackendAvailability;
 use rustbalance_status::ServingStep;
 use rustbalance_types::secret::SecretText;
 
 use super::local_node::LocalNode;
+use crate::health::standing::percent_elsewhere;
 use crate::services::registry::ServiceShared;
 
 /// Why a side that cannot serve publishes nothing.
@@ -137,13 +139,16 @@ impl Fence for NodeFence {
     }
 }
 
-/// Whether this node, or an instance elsewhere that it hears, can serve a client.
+/// Whether this node, or an instance elsewhere that it hears, can serve a client. Silent backends
+/// count as able to, because two idle streams can make them look so.
 pub(super) fn can_side_serve(service: &ServiceShared) -> bool {
     let fails_here = {
         let state = service.serving.lock();
         state.stops_all(ServingStep::Backend) || state.stops_all(ServingStep::Guards)
     };
-    !fails_here || service.service.table.best_percent_elsewhere() > 0
+    let standing = service.standing.lock().clone();
+    let serves_here = !fails_here && standing.own() != BackendStanding::Unreachable;
+    serves_here || percent_elsewhere(&service.service, &standing) > 0
 }
 
 /// Returns the part of `node` on its side, if it misses a machine or a publisher.

@@ -18,6 +18,7 @@ use rustbalance_cluster::protocol::{Served, Unable};
 use rustbalance_cluster::state::State;
 use rustbalance_onion::descriptor::point_text;
 use rustbalance_onion::{ExternalConfig, ExternalInstance};
+use rustbalance_policy::standing::BackendStanding;
 use rustbalance_status::Engine;
 use rustbalance_types::clock;
 
@@ -72,6 +73,15 @@ fn follow_efforts(
     highest
 }
 
+/// Returns how well another node serves; `None` if it takes no clients.
+fn standing_of(served: &Served) -> Option<BackendStanding> {
+    match served.percent {
+        0 => None,
+        100 => Some(served.standing),
+        _ => Some(served.standing.max(BackendStanding::Impaired)),
+    }
+}
+
 impl LocalNode {
     /// Update a service from the other nodes' reports: its external instances, and the protections
     /// that its descriptors need. Returns a message if the nodes differ in their protections.
@@ -115,7 +125,9 @@ impl LocalNode {
             service.peer_state.note_baseline(baseline, clock::now());
         }
         // Clients can be referred to other nodes only if one of those takes clients.
-        service.service.referrals.open(offers.values().any(|(_, served)| served.percent > 0));
+        let best = offers.values().filter_map(|(_, served)| standing_of(served)).min();
+        service.standing.lock().note_elsewhere(best);
+        service.service.referrals.open(best.is_some());
         for (id, (report, served)) in offers {
             let record = state.as_ref().and_then(|state| state.members().get(&id));
             let peer = externals.entry(id).or_insert_with(|| {

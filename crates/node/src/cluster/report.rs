@@ -120,6 +120,7 @@ pub(super) fn why_unable_to_publish(service: &ServiceShared) -> Option<Unable> {
 fn report(service: &Arc<ServiceShared>, hydra: &Hydra, bytes_max: usize) -> Served {
     let offered = offered_points(service);
     let own_effort = service.service.pow.as_ref().map(|pow| pow.own_effort());
+    let standing = service.standing.lock().own();
     Served {
         onion: service.onion.clone(),
         instances: status::reported_instances(service, offered.instances),
@@ -135,6 +136,7 @@ fn report(service: &Arc<ServiceShared>, hydra: &Hydra, bytes_max: usize) -> Serv
         accepted: service.peer_state.accepted_selection(),
         lacks_points: offered.lacks_points,
         pow_effort: own_effort.filter(|effort| *effort > 0),
+        standing,
         points: publishable(
             offered.points.iter().filter_map(point_text::write),
             service.service.settings.intro_points_max,

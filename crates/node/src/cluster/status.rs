@@ -13,8 +13,8 @@ use rustbalance_cluster::keys::vault::LocalKeys as _;
 use rustbalance_cluster::member::Serves;
 use rustbalance_cluster::membership::MembershipStage;
 use rustbalance_cluster::node::Node;
-use rustbalance_cluster::protocol::Unable;
 use rustbalance_cluster::protocol::vault::{StoredKeys, WriteState};
+use rustbalance_cluster::protocol::{Served, Unable};
 use rustbalance_cluster::state::{MemberRecord, State};
 use rustbalance_status::{
     ClusterDescriptor, ClusterStatus, KeyOnDisk, KeysState, NodeRole, NodeState, NodeStatus,
@@ -26,6 +26,7 @@ use rustbalance_vault::ServiceKeys;
 
 use super::local_node::LocalNode;
 use super::selection;
+use crate::health::standing;
 use crate::services::registry::ServiceShared;
 
 /// Returns the name of the node that the cluster has chosen to publish descriptors. Returns `None`
@@ -100,8 +101,18 @@ fn problem_text<'a>(
         None if takes_no_clients && shortfall.is_none() => {
             "it takes no clients: a port has no backend, or memory is short"
         }
-        None => shortfall?,
+        None => shortfall.or_else(|| {
+            standing::problem_text(serves?.iter().map(|served| served.standing).max()?)
+        })?,
     })
+}
+
+/// Whether a published node has points of a service, and can serve their clients or pass them to a
+/// node that can. `offers` has each live node's report, and whether that node is published.
+fn is_served(offers: &[(&Served, bool)]) -> bool {
+    let with_points = || offers.iter().filter(|(served, _)| !served.points.is_empty());
+    with_points().any(|(_, is_published)| *is_published)
+        && with_points().any(|(served, _)| served.percent > 0 && served.standing.serves())
 }
 
 fn member_role(node: &Node) -> NodeRole {
@@ -177,6 +188,24 @@ impl LocalNode {
         status.lost = state.lost_names();
         status.away = self.membership.away(&state);
         status.published = self.published_revisions(&state);
+        status.unserved = self.unserved(node, &state);
+    }
+
+    /// Returns the names of the services that no published node can serve.
+    fn unserved(&self, node: &Node, state: &State) -> Vec<String> {
+        let mut serves = node.live_peers();
+        serves.insert(node.member().id(), node.serves());
+        let mut names = Vec::new();
+        for service in self.keys.registry.cluster_wide() {
+            let offers = serves.iter().filter_map(|(id, report)| {
+                let served = report.iter().find(|served| served.onion == service.onion)?;
+                Some((served, selection::is_selected(state, *id)))
+            });
+            if !is_served(&Vec::from_iter(offers)) {
+                names.push(service.name().to_owned());
+            }
+        }
+        names
     }
 
     /// Returns the status of each member.
@@ -260,5 +289,43 @@ impl LocalNode {
             }
         }
         descriptors
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rustbalance_policy::standing::BackendStanding::{
+        self, Answers, Silent, Unreachable, Untried,
+    };
+
+    use super::{Served, is_served};
+
+    fn offer(points: usize, percent: u8, standing: BackendStanding) -> Served {
+        Served {
+            onion: String::new(),
+            instances: 1,
+            percent,
+            congestion_control: true,
+            usual_introductions: 0,
+            accepted: None,
+            lacks_points: false,
+            pow_effort: None,
+            standing,
+            points: vec![String::new(); points],
+        }
+    }
+
+    #[test]
+    fn a_service_needs_a_published_node_with_points_and_any_node_with_a_backend() {
+        for (published, standby, expected) in [
+            (offer(3, 100, Answers), offer(0, 0, Unreachable), true),
+            (offer(3, 100, Silent), offer(3, 100, Answers), true),
+            (offer(0, 100, Answers), offer(3, 100, Answers), false),
+            (offer(3, 100, Silent), offer(3, 100, Untried), false),
+            (offer(3, 100, Unreachable), offer(3, 0, Answers), false),
+        ] {
+            let offers = [(&published, true), (&standby, false)];
+            assert_eq!(is_served(&offers), expected, "{offers:?}");
+        }
     }
 }

@@ -129,7 +129,7 @@ fn consensus_fault(
 }
 
 /// Whether an instance of one of these `engines` has an introduction point.
-fn has_points_of(service: &ServiceShared, engines: &[Engine]) -> bool {
+pub(super) fn has_points_of(service: &ServiceShared, engines: &[Engine]) -> bool {
     let externals = service.service.table.external_instances();
     let mut of_engines =
         externals.iter().filter(|external| engines.contains(&external.config.engine));

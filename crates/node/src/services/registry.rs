@@ -28,6 +28,7 @@ use rustbalance_onion::{
 };
 use rustbalance_policy::hydra::peers::PeerState;
 use rustbalance_policy::serving::ServingState;
+use rustbalance_policy::standing::StandingState;
 use rustbalance_proxy::ServiceProxy;
 use rustbalance_proxy::handler::Handlers;
 use rustbalance_proxy::reach::Reach;
@@ -123,6 +124,9 @@ pub struct ServiceShared {
     pub(crate) peer_state: PeerState,
     /// Whether a new client gets through. Written by [`crate::health::serving::check`].
     pub(crate) serving: Mutex<ServingState>,
+    /// How this node's backends compare with those of the others. The control core writes it, and
+    /// a data core reads it after a stream has failed.
+    pub(crate) standing: Arc<Mutex<StandingState>>,
     /// The service's configuration, as the start or the last reload has set it.
     pub(crate) config: Mutex<ServiceConfig>,
     command: watch::Sender<RunCommand>,
@@ -208,6 +212,7 @@ impl ServiceShared {
             publisher: watch::channel(PublisherStatus::default()).0,
             peer_state: PeerState::default(),
             serving: Mutex::default(),
+            standing: Arc::default(),
             config: Mutex::new(config),
             command: watch::channel(RunCommand::Serve).0,
             control_part: Mutex::new(Some(ControlPart { revisions, replaces })),

@@ -137,6 +137,11 @@ impl LocalInstance {
         self.circuits.close_if_last_stream(serial);
     }
 
+    /// Closes the client circuit `serial` if its streams only wait for answers.
+    pub fn close_waiting_circuit(&self, serial: u32) {
+        self.circuits.close_if_only_waiting(serial);
+    }
+
     /// Returns the number of client circuits that are open, being built, or waiting to be built.
     pub(crate) fn circuits_now(&self) -> u64 {
         self.counters.rendezvous_open() + self.queued_requests()

@@ -46,6 +46,9 @@ pub(crate) const DELIVERY_POLL_MS: u64 = 250;
 /// After this long an ended stream counts as delivered, even without the client's acknowledgements.
 pub(crate) const DELIVERY_MS_MAX: u64 = 120_000;
 
+/// A stream whose client has sent more than this is an upload, and not only a request that waits.
+pub(crate) const WAITING_REQUEST_BYTES_MAX: u64 = 8 * 1024;
+
 /// Lower bound of the idle time after which a circuit without a stream closes while memory is
 /// short. The time is drawn at random for each circuit.
 pub(crate) const CIRCUIT_IDLE_MS_MIN: u64 = 60_000;

@@ -225,3 +225,19 @@ async fn an_ended_stream_is_awaited_beside_other_streams_but_their_cells_are_not
     assert!(is_delivering_after(31).await, "a second stream has ended meanwhile");
     assert!(!is_delivering_after(62).await);
 }
+
+#[test]
+fn a_circuit_leaves_a_silent_backend_unless_it_has_an_answer_or_an_upload() {
+    let list = OpenCircuits::default();
+    for (request_bytes, answer_bytes, closes) in
+        [(500, 0, true), (500, 1, false), (1 << 20, 0, false)]
+    {
+        let place = enter(&list, 0, 0, 2);
+        place.circuit.open_flow().note_outward(Some(1000));
+        let open = place.circuit.open_flow();
+        open.note_inward(Some(request_bytes));
+        open.note_outward(Some(answer_bytes));
+        list.close_if_only_waiting(0);
+        assert_eq!(place.circuit.next_request().now_or_never().is_some(), closes);
+    }
+}

@@ -212,3 +212,19 @@ async fn a_backend_that_is_not_checked_is_found_again_without_a_client() {
     assert_eq!((status.failed_total, status.check), (1, None));
     soon(listener.accept()).await.expect("it was asked");
 }
+
+#[tokio::test]
+async fn a_check_counts_as_an_answer_only_if_the_backend_has_sent_one() {
+    let (_listener, address) = listen().await;
+    let proxy = checked(address, CheckRequest::Tcp, None);
+    once(&proxy, |status| status.check.as_deref() == Some("ok")).await;
+    assert_eq!(proxy.request_counts().answers_total, 0);
+
+    let (listener, address) = listen().await;
+    let request = CheckRequest::Http { path: "/".to_owned(), host: "localhost".to_owned() };
+    let proxy = checked(address, request, None);
+    let (mut backend, _) = soon(listener.accept()).await.expect("the check connects");
+    backend.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await.expect("the check reads");
+    once(&proxy, |status| status.check.as_deref() == Some("ok")).await;
+    assert_eq!(proxy.request_counts().answers_total, 1);
+}
