@@ -1,8 +1,10 @@
 //! One process of a machine. It wires the components as the crate `node` does, but has no thread
 //! and no data core.
 
+use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::pin::pin;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::task::ready;
 use std::time::Duration;
@@ -17,57 +19,62 @@ use rustbalance_node::health;
 use rustbalance_node::health::serving::StackFaults;
 use rustbalance_node::hydra::Hydra;
 use rustbalance_node::keys::receiving::ReceivingService;
-use rustbalance_node::keys::vault::Vault;
+use rustbalance_node::keys::vault::{self, Vault};
 use rustbalance_node::run_command::RunCommand;
 use rustbalance_node::services::registry::{Common, ServiceRegistry, ServiceShared};
 use rustbalance_node::traffic::listeners::Listeners;
 use rustbalance_onion::PublisherOptions;
 use rustbalance_onion::{Instances, Publisher, simulation};
 use rustbalance_proxy::passed::PassedSockets;
-use rustbalance_proxy::status::BackendCommand;
 use rustbalance_runtime::Io;
 use rustbalance_tor::stack::ConsensusTimes;
 use rustbalance_types::clock;
+use rustbalance_vault::config::Unlock;
 use rustbalance_vault::unlock::Unlocker;
-use rustbalance_vault::{KeysKind, Locked, MasterKey, ServiceKeys};
+use rustbalance_vault::{KeysKind, Locked, ServiceKeys};
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
+use crate::backend;
 use crate::points::Points;
-use crate::random::ms;
+use crate::setup::Setup;
 use crate::tor::{self, ModelAccess};
 use crate::world::{self, Fault};
-
-pub(crate) const BACKEND: &str = "127.0.0.1:8080";
 
 const POLL: Duration = Duration::from_millis(250);
 /// How long a process takes to find that its guards are silent.
 const TOR_NOTICED: Duration = Duration::from_secs(10);
-/// How long it takes to find that a guard or a backend answers again.
+/// How long it takes to find that a guard answers again.
 const RECOVERY_NOTICED: Duration = Duration::from_secs(3);
 /// The time limit of the drain's step `Successor`.
 const HAND_OVER_MAX: Duration = Duration::from_secs(20);
 
-struct Process {
+pub(crate) struct Process {
     machine: usize,
+    /// The machine's clocks apply only in this runtime.
+    pub runtime: Handle,
     registry: Arc<ServiceRegistry>,
-    cluster: Arc<Cluster>,
+    pub cluster: Cluster,
+    pub vault: Arc<Vault>,
     hydra: Hydra,
 }
 
-/// Runs a process with the configuration `text`, until it has stopped or has made room.
-pub(crate) async fn run(machine: usize, text: &str, state_dir: &Path) {
+/// Runs a process, until it has stopped or has made room.
+pub(crate) async fn run(machine: usize, setup: &Setup, state_dir: &Path) {
     world::note_runtime(machine);
-    let process = Process::new(machine, text, state_dir);
-    let Process { registry, cluster, hydra, .. } = &process;
-    let follows_process = world::with(|world| {
+    let (follows_process, handed_keys) = world::with(|world| {
         let machine = &mut world.machines[machine];
-        machine.cluster = Some(Arc::clone(cluster));
         machine.started_at = world::now();
         machine.is_stopping = false;
         machine.has_made_room = false;
-        std::mem::take(&mut machine.is_upgrading)
+        machine.failed_streams.clear();
+        (std::mem::take(&mut machine.is_upgrading), machine.handed_keys.take())
     });
+    let handed_keys = handed_keys.filter(|_| follows_process);
+    let process = Rc::new(Process::new(machine, setup, state_dir, handed_keys));
+    world::with(|world| world.machines[machine].process = Some(Rc::clone(&process)));
+    let Process { registry, cluster, hydra, .. } = &*process;
     cluster.start_membership(follows_process);
     let tor = ModelAccess(machine);
     let mut work = pin!(async {
@@ -88,17 +95,22 @@ pub(crate) async fn run(machine: usize, text: &str, state_dir: &Path) {
 }
 
 impl Process {
-    fn new(machine: usize, text: &str, state_dir: &Path) -> Process {
-        let full = FullConfig::from_text(text, &state_dir.with_extension("toml"));
+    fn new(machine: usize, setup: &Setup, state_dir: &Path, keys: Option<OwnedFd>) -> Process {
+        let text = setup.config(machine, state_dir);
+        let full = FullConfig::from_text(&text, &state_dir.with_extension("toml"));
         let full = full.unwrap_or_else(|error| panic!("{error}\n{text}"));
         let service = full.services[0].clone();
         let instances = Arc::new(Instances::new(1, 1));
         let common = Common { state_dir: state_dir.to_owned(), instances, ..Common::default() };
         let registry = Arc::new(ServiceRegistry::new(common));
-        let key_file = state_dir.join("main.key");
+        let mut unlocker = Unlocker::new(Unlock::Wait);
+        if let Some(keys) = keys {
+            unlocker = unlocker.with_inherited(keys).expect("the last process has written them");
+        }
+        let key_file = full.key_file(&service);
         if key_file.exists() {
-            let (master, _) = MasterKey::load_or_create(&key_file).expect("the key is valid");
-            let shared = registry.make(service.clone(), Arc::new(master.into()), Vec::new());
+            let keys = Vault::keys_at_start(&full, &service, &unlocker).expect("the key is valid");
+            let shared = registry.make(service.clone(), keys, Vec::new());
             registry.add(vec![shared.expect("the state directory can be read")]);
         }
         let credentials_file = state_dir.join("main.periods");
@@ -112,11 +124,25 @@ impl Process {
         let lock = Arc::new(ChangeLock::new(|_| Ok(())));
         let daemons = Arc::new(Daemons::new(DaemonOptions::default(), &registry));
         let listeners = Arc::new(Listeners::new(1, PassedSockets::default(), &registry, &daemons));
-        let vault = Arc::new(Vault::new(Unlocker::closed(), Vec::new(), 0, &registry, &lock));
+        // With a file for plain keys, another node would end a `Fault::Lock`.
+        let source = (service.settings.name.clone(), vault::source(&full, &service));
+        let sources = Vec::from_iter(setup.is_sealed.then_some(source));
+        let vault = Arc::new(Vault::new(unlocker, sources, 0, &registry, &lock));
         let cores = Arc::new(Cores::new(CoreGroup::new(), 1, Io::Epoll, false, Duration::ZERO));
         let hydra = Hydra::new(full.hydra, &registry.common().instances, &cores, &lock);
         let cluster = Cluster::new(&full.cluster, receiving, &registry, &lock, &listeners, &vault);
-        Process { machine, registry, cluster: Arc::new(cluster.expect("it can be a node")), hydra }
+        let cluster = cluster.expect("the machine can be a node");
+        Process { machine, runtime: Handle::current(), registry, cluster, vault, hydra }
+    }
+
+    /// Returns the service, once the machine has a file of its keys.
+    pub(crate) fn service(&self) -> Option<Arc<ServiceShared>> {
+        self.registry.all().pop()
+    }
+
+    /// Whether the service's keys are locked; `None` without a service.
+    pub(crate) fn is_locked(&self) -> Option<bool> {
+        self.service().map(|shared| matches!(**shared.keys.borrow(), ServiceKeys::Locked(_)))
     }
 
     /// Waits for a stop or an upgrade, and leaves the cluster in the order of `lifecycle::drain`.
@@ -140,9 +166,11 @@ impl Process {
         }
         world::with(|world| world.machines[me].left_at = world::now());
         self.cluster.end().await;
+        let keys = self.vault.keys_for_upgrade().expect("a file in memory can be made");
         world::with(|world| {
             let machine = &mut world.machines[me];
             machine.has_made_room = machine.is_upgrading && !machine.is_stopping;
+            machine.handed_keys = keys.filter(|_| machine.has_made_room);
         });
     }
 
@@ -166,6 +194,7 @@ impl Process {
             () = forward_status => {}
             () = self.hydra.watch(&shared) => {}
             () = health::watch(&shared, self, &self.registry.common().overload, &command) => {}
+            () = rustbalance_proxy::health::watch(Arc::downgrade(&shared.proxy)) => {}
             () = self.follow_faults(&shared) => {}
             () = self.read_introductions(&shared) => {}
             () = self.serve_clients(&shared) => {}
@@ -174,19 +203,11 @@ impl Process {
     }
 
     async fn follow_faults(&self, shared: &ServiceShared) {
-        let open_keys = Arc::clone(&shared.keys.borrow());
-        let locked = Arc::new(ServiceKeys::Locked(Locked {
-            address: open_keys.onion_address(),
-            kind: KeysKind::Master,
-            since: clock::wall(),
-            all: true,
-            stored: None,
-        }));
-        let backend_noticed = ms(6000..=12_000);
         let mut points = Points::default();
-        let mut before = [false; 2];
+        // The keys that a `Fault::Lock` has taken away.
+        let mut hidden_keys = None;
         loop {
-            let (lacks_backend, is_locked) = world::with(|world| {
+            let is_locked = world::with(|world| {
                 let machine = &world.machines[self.machine];
                 if machine.has(Fault::Flood) && world.relays.listed().contains(&self.machine) {
                     flood(shared);
@@ -195,16 +216,15 @@ impl Process {
                 if machine.reaches_tor() && world::now() > machine.started_at + TOR_NOTICED {
                     world.relays.close_circuits(self.machine, machine.started_at);
                 }
-                let lacks = machine.has_noticed(Fault::Backend, backend_noticed, RECOVERY_NOTICED);
-                (lacks, machine.has(Fault::Lock))
+                machine.has(Fault::Lock)
             });
-            if std::mem::replace(&mut before[0], lacks_backend) != lacks_backend {
-                let order =
-                    if lacks_backend { BackendCommand::Drain } else { BackendCommand::Ready };
-                assert_eq!(shared.proxy.set_backend_command(BACKEND, None, order), 1);
+            if is_locked {
+                hidden_keys.get_or_insert_with(|| take_keys(shared));
+            } else if let Some(keys) = hidden_keys.take() {
+                shared.set_keys(keys);
             }
-            if std::mem::replace(&mut before[1], is_locked) != is_locked {
-                shared.set_keys(Arc::clone(if is_locked { &locked } else { &open_keys }));
+            if !shared.service.clients.are_stored() {
+                let _ = shared.service.clients.store_again();
             }
             points.poll(&shared.service, self.machine, self.guard_fault(0).is_some());
             sleep(rustbalance_cluster::ticks::until_next(POLL)).await;
@@ -227,12 +247,30 @@ impl Process {
     }
 
     async fn serve_clients(&self, shared: &ServiceShared) {
-        loop {
+        for serial in 1.. {
             let cookie = simulation::next_client(&shared.service).await;
-            shared.service.table.local_instances()[0].counters.note_rendezvous();
-            world::with(|world| tor::join_client(world, self.machine, cookie));
+            let counters = Arc::clone(&shared.service.table.local_instances()[0].counters);
+            counters.note_rendezvous();
+            let client = world::with(|world| tor::join_client(world, self.machine, cookie));
+            let Some(client) = client else { continue };
+            let proxy = Arc::clone(&shared.proxy);
+            let stream = backend::Begun { serial, client };
+            tokio::spawn(async move { Box::pin(proxy.serve(stream, &counters, 0)).await });
         }
     }
+}
+
+/// Locks a service's keys behind the vault's back, and returns them.
+fn take_keys(shared: &ServiceShared) -> Arc<ServiceKeys> {
+    let keys = Arc::clone(&shared.keys.borrow());
+    shared.set_keys(Arc::new(ServiceKeys::Locked(Locked {
+        address: keys.onion_address(),
+        kind: KeysKind::Master,
+        since: clock::wall(),
+        all: true,
+        stored: None,
+    })));
+    keys
 }
 
 /// Counts the introductions of one poll of a flood.

@@ -4,14 +4,24 @@ use std::time::Duration;
 
 use rustbalance_cluster::command::FencingToken;
 use rustbalance_cluster::link::ClusterId;
+use rustbalance_onion::simulation::VisitOutcome;
 
+use crate::orders;
 use crate::tor::Descriptor;
-use crate::world::{self, Fault, World};
+use crate::world::{self, Fault, Machine, Standing, World};
 
 /// A take-over that is decided now rests on visits of at most this age.
 const VISITS_AGE_MAX: Duration = Duration::from_secs(100);
 /// Two sides that take over within this time have both fetched before the other's upload arrived.
 const ROUND_TIME_MAX: Duration = Duration::from_secs(15);
+/// A member takes a silent one for alive this long at most, with `profile = "wan"`.
+const SILENCE_MAX: Duration = Duration::from_secs(15);
+/// Three checks have met each fault within this time, and the other nodes have been told.
+const CHECKS_FAIL_AFTER: [(Fault, Duration); 3] = [
+    (Fault::Backend, Duration::from_millis(9600)),
+    (Fault::BackendDrops, Duration::from_secs(20)),
+    (Fault::BackendHangs, Duration::from_secs(20)),
+];
 
 /// The publish permit under which an upload began.
 #[derive(Clone, Copy)]
@@ -23,32 +33,72 @@ pub(crate) struct Permit {
 
 /// Returns the permit that `machine` believes to hold.
 fn permit(world: &World, machine: usize) -> Option<Permit> {
-    let node = world.machines[machine].cluster.as_ref()?.node()?;
+    let node = world.machines[machine].node()?;
     let token = node.watch_lease().borrow().token((world::CLOCKS.boot_time)())?;
     Some(Permit { cluster: node.member().cluster_id(), token, lease: node.member().pace().lease() })
 }
 
-/// Records the truth that the other checks need, and checks that no cluster has two publishers.
+/// Records the truth that the other checks need, and checks each machine.
 pub(crate) fn poll(world: &mut World) {
+    for machine in 0..world.machines.len() {
+        follow_contacts(world, machine);
+        follow_process(&mut world.machines[machine]);
+        check_permit(world, machine);
+        check_membership(world, machine);
+        check_alarm(world, machine);
+    }
+    orders::poll(world);
+}
+
+fn follow_contacts(world: &mut World, me: usize) {
     let now = world::now();
-    let size = world.machines.len();
-    for me in 0..size {
-        let contacts = Vec::from_iter((0..size).filter(|other| world.are_in_contact(me, *other)));
-        let hears = |other: &usize| {
-            let are_linked = world.carries(me, *other) || world.carries(*other, me);
-            are_linked && world.machines[*other].is_running()
-        };
-        let heard = (0..size).filter(hears).count();
-        check_permit(world, me);
-        let machine = &mut world.machines[me];
-        machine.contact_at.extend(contacts.iter().map(|other| (*other, now)));
-        if 2 * heard > size {
-            machine.in_majority_at = now;
-        }
-        if !machine.is_running() || machine.faults.keys().any(|fault| *fault != Fault::Flood) {
-            machine.well_since = now;
+    let mut heard = 0;
+    let mut known = 1;
+    for other in 0..world.machines.len() {
+        let standing = world.machines[other].standing;
+        let are_linked = world.carries(me, other) || world.carries(other, me);
+        let is_heard = are_linked && world.machines[other].is_running();
+        heard += usize::from(is_heard && standing != Standing::Spare);
+        let is_admitted = standing == Standing::Admitted;
+        known += usize::from(is_admitted && world.machines[me].acquaintances.contains(&other));
+        let are_admitted = is_admitted && world.machines[me].standing == Standing::Admitted;
+        if are_admitted && world.are_in_contact(me, other) {
+            world.machines[me].contact_at.insert(other, now);
         }
     }
+    if world.is_majority(heard) {
+        world.machines[me].in_majority_at = now;
+    }
+    if 2 * heard > known {
+        world.machines[me].in_known_majority_at = now;
+    }
+}
+
+fn follow_process(machine: &mut Machine) {
+    let now = world::now();
+    let has_fault = machine.faults.keys().any(|fault| *fault != Fault::Flood);
+    if !machine.is_running() || has_fault || machine.standing != Standing::Admitted {
+        machine.well_since = now;
+    }
+    if !machine.is_open() {
+        machine.locked_at = now;
+    }
+    let process = machine.process.as_ref().filter(|_| machine.is_running());
+    let is_outside = process.is_some_and(|process| process.cluster.is_outside());
+    machine.outside_since = is_outside.then(|| machine.outside_since.unwrap_or(now));
+}
+
+fn check_membership(world: &mut World, me: usize) {
+    let machine = &world.machines[me];
+    let has_left = machine.standing == Standing::Admitted && machine.is_outside();
+    world.demand(!has_left, format_args!("node-{me} was not evicted, and is outside"));
+}
+
+/// No run has a thief.
+fn check_alarm(world: &mut World, me: usize) {
+    let service = world.machines[me].process.as_ref().and_then(|process| process.service());
+    let rings = service.is_some_and(|shared| shared.publisher.borrow().alarm.is_some());
+    world.demand(!rings, format_args!("node-{me} says that the key was stolen"));
 }
 
 /// A member may learn late that the permit has moved, but not later than its lease ends.
@@ -64,6 +114,7 @@ fn check_permit(world: &mut World, machine: usize) {
 pub(crate) fn check_upload(world: &mut World, machine: usize) -> Option<Permit> {
     world.machines[machine].uploads += 1;
     world.demand(!world.machines[machine].is_stopping, "a stopping node uploads");
+    orders::check_upload(world, machine);
     permit(world, machine)
 }
 
@@ -96,12 +147,50 @@ pub(crate) fn check_newest(world: &mut World, new: &Descriptor) {
             && !world.carries(owner, new.uploader)
             && !is_in_doubt
     };
-    let is_minority = uploader.in_majority_at + Duration::from_secs(30) < world::now();
+    let is_minority = uploader.in_known_majority_at + Duration::from_secs(30) < world::now();
     let displaces = is_minority
         && published[known..].iter().all(|(_, old)| {
             old.owners.is_disjoint(&new.owners) && old.points.iter().all(is_well_and_apart)
         });
     world.demand(!displaces, "a minority displaces nodes that serve");
+}
+
+/// `machine` has made a round of visits to other machines' points. The threat model allows 168 a
+/// day in one absence: 24 at first, and then one in ten minutes.
+pub(crate) fn check_visit(world: &mut World, machine: usize, outcome: VisitOutcome) {
+    let since = world.changed_at;
+    let visitor = &mut world.machines[machine];
+    visitor.visits += 1;
+    visitor.served_visits.extend((outcome == VisitOutcome::Served).then(world::now));
+    let count = visitor.served_visits.iter().filter(|at| **at >= since).count() as u64;
+    let is_bounded = count <= 24 + world::now().saturating_sub(since).as_secs().div_ceil(600);
+    world.demand(is_bounded, format_args!("node-{machine} has made {count} visits in one absence"));
+}
+
+/// `closer` takes a point of `owner`. It must not if the owner serves, while the health checks have
+/// failed on each machine that the closer hears.
+pub(crate) fn check_closing(world: &mut World, closer: usize, owner: usize) {
+    let is_on_side = |other: &usize| {
+        let are_linked = world.carries(closer, *other) || world.carries(*other, closer);
+        let contact_at = world.machines[closer].contact_at.get(other);
+        (are_linked && world.machines[*other].is_running())
+            || contact_at.is_some_and(|at| world::now() < *at + SILENCE_MAX)
+    };
+    let mut side = world.standing(|standing| standing != Standing::Spare);
+    side.retain(|other| *other != owner && is_on_side(other));
+    let is_unable = side.iter().all(|machine| have_checks_failed(&world.machines[*machine]));
+    let is_serving = world.machines[owner].serves() && !world.machines[owner].has(Fault::Flood);
+    world.demand(
+        !(world.has_checks && is_unable && is_serving),
+        format_args!("the side {side:?} cannot serve, and closes a point of node-{owner}"),
+    );
+}
+
+fn have_checks_failed(machine: &Machine) -> bool {
+    CHECKS_FAIL_AFTER.iter().any(|(fault, delay)| {
+        let since = machine.faults.get(fault).map(|since| machine.started_at.max(*since));
+        since.is_some_and(|since| world::now() >= since + *delay)
+    })
 }
 
 /// Whether the owner of a point has had the chance to share it with the process of `machine`.
@@ -113,8 +202,10 @@ pub(crate) fn may_have_keys(world: &World, machine: usize, point: &[u8; 32]) -> 
     let machine = &world.machines[machine];
     let unlocked_at = machine.repaired_at.get(&Fault::Lock).copied().unwrap_or_default();
     let owner = world.relays.owners[point];
-    let started_at = machine.started_at.max(world.machines[owner].started_at);
-    let since = started_at.max(world.machines[owner].left_at).max(unlocked_at).max(*published_at);
+    let Machine { started_at, left_at, admitted_at, .. } = world.machines[owner];
+    let own_times = [machine.started_at, machine.admitted_at, machine.locked_at, unlocked_at];
+    let times = own_times.into_iter().chain([started_at, left_at, admitted_at]);
+    let since = times.fold(*published_at, Duration::max);
     let contact_at = machine.contact_at.get(&owner);
     // A new process needs this long to be a member.
     let has_met = contact_at.is_some_and(|at| *at > since + Duration::from_secs(30));

@@ -6,94 +6,98 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use rustbalance_admin::{ClusterCommand, ClusterGrant, SecretText};
+use rustbalance_admin::ClusterCommand;
 use rustbalance_onion::simulation::VisitOutcome;
 use rustbalance_status::RouletteLevel;
-use rustbalance_vault::MasterKey;
 use tempfile::TempDir;
 
+use crate::orders::{self, VISITORS};
 use crate::random::ms;
+use crate::setup::{ROULETTE, STANDBY, Setup};
 use crate::tor::Relays;
 use crate::visitors::Visit;
-use crate::world::{self, Fault};
-use crate::{process, rules, sockets, visitors};
+use crate::world::{self, BACKEND_FAULTS, Fault, Machine, Standing};
+use crate::{backend, process, rules, sockets, visitors};
 
 /// The step of turmoil's clock. A message arrives up to one step late.
-const TICK: Duration = Duration::from_millis(10);
-const CLOCK_ERROR_SECONDS: i64 = 1800;
-
-/// A cluster as the manual sets it up.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Setup {
-    pub size: usize,
-    pub round_trip_ms: u64,
-    pub is_wan: bool,
-    /// Further tables of the configuration.
-    pub tables: &'static str,
-}
-
-pub(crate) const ROULETTE: &str = "[cluster.roulette]\ndraw = \"auto\"\n";
-pub(crate) const STANDBY: &str = "[cluster.hydra]\nstandby = 1\nmode = \"auto\"\n";
-pub(crate) const PUZZLES: &str = "[service.pow]\nenabled = true\n";
+pub(crate) const TICK: Duration = Duration::from_millis(10);
 
 pub(crate) struct Run {
     pub setup: Setup,
+    /// How far the next wrong clock is off.
+    pub clock_error_seconds: i64,
+    /// How many clients the operator has authorized. They have the numbers below this one.
+    pub clients: u8,
     sim: turmoil::Sim<'static>,
     directory: TempDir,
 }
 
-impl Setup {
-    pub(crate) fn lan(size: usize, tables: &'static str) -> Setup {
-        Setup { size, round_trip_ms: 2, is_wan: false, tables }
-    }
-
-    fn config(&self, machine: usize, state_dir: &std::path::Path) -> String {
-        let key = if machine == 0 { "" } else { "key = \"cluster\"" };
-        let profile = if self.is_wan { "wan" } else { "lan" };
-        let (address, backend) = (sockets::address(machine), process::BACKEND);
-        format!(
-            "state_dir = {state_dir:?}\n\
-             [cluster]\nenabled = true\nname = \"node-{machine}\"\nprofile = \"{profile}\"\n\
-             listen = \"{address}:7400\"\n\
-             [[service]]\nname = \"main\"\n{key}\n\
-             [[service.port]]\nvirtual = 80\nbackends = [\"{backend}\"]\n{}",
-            self.tables
-        )
-    }
-}
-
 impl Run {
-    /// Founds the cluster, lets all machines join, and lets visitors come for half a minute.
+    /// Founds the cluster, and lets visitors come for half a minute.
     pub(crate) fn new(setup: Setup) -> Run {
+        let mut run = Run::found(setup);
+        run.pass(10);
+        run.sim.host("visitors", || visitors::run().map(Ok));
+        run.pass(30);
+        run
+    }
+
+    /// Starts a process on each machine.
+    fn start(setup: Setup) -> Run {
+        // The first call fixes the zero, which must come before each host's clock.
+        rustbalance_runtime::time::uptime();
         rustbalance_types::clock::simulate(world::CLOCKS);
         rustbalance_cluster::socket::simulate(sockets::SOCKETS);
+        rustbalance_proxy::reach::simulate(backend::CONNECT);
         let directory = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
+        let directory = directory.expect("a temporary directory");
         let mut builder = turmoil::Builder::new();
         builder.tick_duration(TICK).simulation_duration(Duration::MAX).tcp_capacity(4096);
         let sim = builder.rng_seed(rand::random()).build();
-        let mut run = Run { setup, sim, directory: directory.expect("a temporary directory") };
-        for machine in 0..setup.size {
+        let mut run = Run { setup, clock_error_seconds: 1800, clients: 0, sim, directory };
+        for machine in run.all() {
             let state_dir = run.state_dir(machine);
             std::fs::DirBuilder::new().mode(0o700).create(&state_dir).expect("a new directory");
-            let text = setup.config(machine, &state_dir);
             run.sim.host(format!("node-{machine}"), move || {
-                let (text, state_dir) = (text.clone(), state_dir.clone());
+                let state_dir = state_dir.clone();
                 async move {
-                    Box::pin(process::run(machine, &text, &state_dir)).await;
+                    Box::pin(process::run(machine, &setup, &state_dir)).await;
                     Ok(())
                 }
             });
         }
-        let key = MasterKey::load_or_create(&run.state_dir(0).join("main.key"));
-        let onion = key.expect("the directory is private").0.onion_address().to_string();
-        world::begin(setup.size, Relays::new(&onion));
+        let onion = setup.write_key(&run.state_dir(0));
+        let authorization = setup.is_private.then(|| orders::client_keys(VISITORS));
+        world::begin(&setup, Relays::new(&onion, authorization));
         world::with(|world| world.tell(format_args!("{setup:?}")));
+        run
+    }
+
+    /// Founds the cluster, and lets all machines but the spare ones join. No visitor comes.
+    pub(crate) fn found(setup: Setup) -> Run {
+        let mut run = Run::start(setup);
         // Beyond its profile, a machine need not be able to join.
         run.set_latencies(setup.round_trip_ms.min(1000));
         run.pass(3);
+        if setup.is_sealed {
+            run.unlock(0);
+        }
+        if setup.is_private {
+            (0..3).for_each(|_| run.add_client(0));
+        }
         run.command(0, ClusterCommand::Init).expect("the cluster is founded");
-        (1..setup.size).for_each(|machine| run.join(machine));
+        world::with(|world| world.machines[0].standing = Standing::Admitted);
+        for machine in 1..setup.size {
+            if !run.join(machine, 0) {
+                run.fail(&format!("node-{machine} cannot join"));
+            }
+        }
         run.pass(10);
+        world::with(|world| {
+            for (me, machine) in world.machines[..setup.size].iter_mut().enumerate() {
+                machine.acquaintances = (0..setup.size).filter(|other| *other != me).collect();
+            }
+        });
         if setup.tables == ROULETTE {
             let draw = ClusterCommand::Roulette { level: RouletteLevel::Calm };
             run.command(0, draw).expect("the cluster has a leader");
@@ -105,9 +109,6 @@ impl Run {
         };
         run.await_that("the configured number of nodes is listed", 150, wanted);
         run.set_latencies(setup.round_trip_ms);
-        run.pass(10);
-        run.sim.host("visitors", || visitors::run().map(Ok));
-        run.pass(30);
         run
     }
 
@@ -115,38 +116,11 @@ impl Run {
         self.directory.path().join(format!("node-{machine}"))
     }
 
-    /// Runs an operator's command, and returns its text.
-    pub(crate) fn command(
-        &mut self,
-        machine: usize,
-        command: ClusterCommand,
-    ) -> Result<String, String> {
-        let cluster = world::with(|world| world.machines[machine].cluster.clone());
-        let mut answer = cluster.expect("the process runs").command(command);
-        loop {
-            self.step();
-            if let Some(answer) = (&mut answer).now_or_never() {
-                return answer
-                    .map(|answer| answer.text.unwrap_or_default())
-                    .map_err(|why| why.to_string());
-            }
-        }
-    }
-
-    fn join(&mut self, machine: usize) {
-        let holder = self.command(machine, ClusterCommand::Identity).ok();
-        let grant = ClusterGrant::Master;
-        let ticket = self.command(0, ClusterCommand::Ticket { holder, seconds: 600, grant });
-        let ticket = SecretText::new(ticket.expect("a member makes tickets"));
-        let joined = self.command(machine, ClusterCommand::Join { ticket });
-        joined.unwrap_or_else(|why| self.fail(&format!("node-{machine} cannot join: {why}")));
-    }
-
     fn set_latencies(&self, round_trip_ms: u64) {
         let is_full =
             |machine: usize| world::with(|world| world.machines[machine].has(Fault::FullLink));
         let round_trip = Duration::from_millis(round_trip_ms);
-        for one in 0..self.setup.size {
+        for one in self.all() {
             for other in 0..one {
                 let queue =
                     if is_full(one) || is_full(other) { ms(100..=600) } else { Duration::ZERO };
@@ -156,20 +130,18 @@ impl Run {
         }
     }
 
-    fn step(&mut self) {
+    pub(crate) fn step(&mut self) {
         self.sim.step().expect("no process fails");
         let now = self.sim.elapsed();
         world::note_step(now);
         if !now.subsec_millis().is_multiple_of(100) {
             return;
         }
-        for machine in 0..self.setup.size {
-            let has_process = world::with(|world| world.machines[machine].cluster.is_some());
+        for machine in self.all() {
+            let has_process = world::with(|world| world.machines[machine].process.is_some());
             if has_process && !self.sim.is_host_running(sockets::address(machine)) {
                 self.end_process(machine);
-                if world::with(|world| world.machines[machine].is_upgrading) {
-                    self.start_process(machine);
-                }
+                self.start_process(machine);
             }
         }
         world::with(rules::poll);
@@ -206,12 +178,12 @@ impl Run {
     }
 
     fn end_process(&mut self, machine: usize) {
-        let cluster = world::with(|world| {
+        let process = world::with(|world| {
             world.tell(format_args!("node-{machine} has ended"));
             world.machines[machine].introductions.clear();
-            world.machines[machine].cluster.take()
+            world.machines[machine].process.take()
         });
-        drop(cluster);
+        drop(process);
         // Only a bounce ends the tasks of a host whose software has returned.
         self.sim.bounce(sockets::address(machine));
         self.sim.crash(sockets::address(machine));
@@ -222,7 +194,7 @@ impl Run {
         let may_start = world::with(|world| {
             let machine = &world.machines[machine];
             let obstacles = [Fault::Power, Fault::Kill, Fault::Stop, Fault::Disk];
-            machine.cluster.is_none() && !obstacles.iter().any(|fault| machine.has(*fault))
+            machine.process.is_none() && !obstacles.iter().any(|fault| machine.has(*fault))
         });
         if may_start {
             self.sim.bounce(sockets::address(machine));
@@ -255,6 +227,9 @@ impl Run {
         world::with(|world| {
             world.tell(format_args!("node-{machine}: {fault:?}"));
             world.machines[machine].faults.insert(fault, world::now());
+            if BACKEND_FAULTS.contains(&fault) {
+                world.machines[machine].failed_streams.clear();
+            }
             if fault <= Fault::Stop {
                 world.machines[machine].is_upgrading = false;
             }
@@ -286,7 +261,7 @@ impl Run {
         world::with(|world| {
             world.tell(format_args!("node-{machine}: {fault:?} is repaired"));
             world.machines[machine].repaired_at.insert(fault, world::now());
-            let has_new_links = fault != Fault::Freeze || world.machines[machine].cluster.is_none();
+            let has_new_links = fault != Fault::Freeze || world.machines[machine].process.is_none();
             let was_silent = matches!(fault, Fault::Power | Fault::Tor | Fault::Freeze);
             if was_silent && has_new_links && world.machines[machine].reaches_tor() {
                 world.relays.close_circuits(machine, Duration::MAX);
@@ -306,10 +281,10 @@ impl Run {
             // The operator starts the service once it has stopped.
             world::with(|world| {
                 world.machines[machine].is_upgrading =
-                    world.machines[machine].is_stopping && world.machines[machine].cluster.is_some()
+                    world.machines[machine].is_stopping && world.machines[machine].process.is_some()
             });
         }
-        if world::with(|world| world.machines[machine].cluster.is_none()) {
+        if world::with(|world| world.machines[machine].process.is_none()) {
             self.start_process(machine);
         }
         self.follow_faults(machine, fault);
@@ -321,9 +296,12 @@ impl Run {
     }
 
     fn follow_faults(&self, machine: usize, changed: Fault) {
-        let has = |fault| i64::from(world::with(|world| world.machines[machine].has(fault)));
-        let ahead = CLOCK_ERROR_SECONDS * (has(Fault::FastClock) - has(Fault::SlowClock));
-        world::set_clock(machine, ahead);
+        if matches!(changed, Fault::FastClock | Fault::SlowClock) {
+            let has = |fault| i64::from(world::with(|world| world.machines[machine].has(fault)));
+            let ahead = self.clock_error_seconds * (has(Fault::FastClock) - has(Fault::SlowClock));
+            world::with(|world| world.tell(format_args!("node-{machine} is {ahead} s ahead")));
+            world::set_clock(machine, ahead);
+        }
         if changed == Fault::FullLink {
             self.set_latencies(self.setup.round_trip_ms);
         }
@@ -359,8 +337,22 @@ impl Run {
         });
     }
 
+    /// Cuts the path between two machines, in both directions.
+    pub(crate) fn cut_path(&mut self, one: usize, other: usize) {
+        self.set_cuts(|cuts| cuts.extend([(one, other), (other, one)]));
+    }
+
     pub(crate) fn all(&self) -> std::ops::Range<usize> {
-        0..self.setup.size
+        0..self.setup.machines()
+    }
+
+    pub(crate) fn with_standing(&self, wanted: Standing) -> BTreeSet<usize> {
+        world::with(|world| world.standing(|standing| standing == wanted))
+    }
+
+    /// Whether `condition` holds for a machine.
+    pub(crate) fn is(&self, machine: usize, condition: impl Fn(&Machine) -> bool) -> bool {
+        world::with(|world| condition(&world.machines[machine]))
     }
 
     pub(crate) fn listed(&self) -> BTreeSet<usize> {
@@ -369,13 +361,7 @@ impl Run {
 
     /// Returns the machine whose node believes that it is the leader.
     pub(crate) fn leader(&self) -> Option<usize> {
-        let leads = |machine: &world::Machine| {
-            machine
-                .cluster
-                .as_ref()
-                .and_then(|cluster| cluster.node())
-                .is_some_and(|node| node.leads())
-        };
+        let leads = |machine: &Machine| machine.node().is_some_and(|node| node.leads());
         world::with(|world| world.machines.iter().position(leads))
     }
 
@@ -385,13 +371,13 @@ impl Run {
         let node_of = |machine: &usize| {
             world::with(|world| {
                 let machine = &world.machines[*machine];
-                machine.cluster.as_ref().filter(|_| !machine.is_upgrading)?.node()
+                machine.node().filter(|_| !machine.is_upgrading)
             })
         };
         let Some(nodes) = machines.iter().map(node_of).collect::<Option<Vec<_>>>() else {
             return false;
         };
-        let is_whole = machines.len() == self.setup.size;
+        let is_whole = *machines == self.with_standing(Standing::Admitted);
         nodes.iter().any(|node| node.is_publisher())
             && nodes.iter().all(|node| {
                 node.member().cluster_id() == nodes[0].member().cluster_id()
@@ -416,7 +402,10 @@ impl Run {
         let kind = if visit.is_returning { "returning" } else { "new" };
         let owner = visit.point.map(|point| world::with(|world| world.relays.owners[&point]));
         let at = visit.began_at.as_secs();
-        format!("a {kind} visitor of second {at} is lost: {:?} at node {owner:?}", visit.outcome)
+        let Visit { outcome, rendezvous, .. } = visit;
+        format!(
+            "a {kind} visitor of second {at} is lost: {outcome:?} at node {owner:?}, {rendezvous:?}"
+        )
     }
 
     /// Fails if a visit that began at `from` or later was lost.
@@ -431,8 +420,32 @@ impl Run {
     }
 
     pub(crate) fn fail(&self, what: &str) -> ! {
-        panic!("\n{}\nFAILED at {} s: {what}", self.story(), world::now().as_secs());
+        let states = world::with(|world| {
+            Vec::from_iter(world.machines.iter().enumerate().map(describe_machine)).join("\n")
+        });
+        panic!("\n{}\n{states}\nFAILED at {} s: {what}", self.story(), world::now().as_secs());
     }
+}
+
+/// Returns a line with the truth about a machine, and with what its process believes.
+fn describe_machine((number, machine): (usize, &Machine)) -> String {
+    let faults = Vec::from_iter(machine.faults.keys());
+    let truth = format!("node-{number}: {:?}, faults {faults:?}", machine.standing);
+    let Some(process) = &machine.process else { return format!("{truth}; no process") };
+    let _runtime = process.runtime.enter();
+    let status = process.cluster.status().unwrap_or_default();
+    let members = Vec::from_iter(status.members.iter().map(|member| &member.node));
+    let reason = process.service().and_then(|shared| shared.publisher.borrow().reason.clone());
+    format!(
+        "{truth}; open {}; {:?} in {:?} of {members:?}, lost {:?}, away {:?}, publisher {:?}; \
+         {reason:?}",
+        machine.is_open(),
+        status.role,
+        status.id,
+        status.lost,
+        status.away,
+        status.publisher,
+    )
 }
 
 impl Drop for Run {

@@ -1,14 +1,29 @@
 //! Cases that random faults meet too seldom, or that demand more than served visitors.
 
+mod backends;
+mod membership;
+mod sealed_keys;
+
 use std::collections::BTreeSet;
 
 use crate::random::with_seed;
-use crate::run::{ROULETTE, Run, STANDBY, Setup};
-use crate::seeds::{Bound, demand_service};
+use crate::run::Run;
+use crate::service::{Bound, Claim, await_service, demand_service};
+use crate::setup::{ROULETTE, STANDBY, Setup};
 use crate::world::{self, Fault};
 
 fn scenario(setup: Setup, play: impl FnOnce(&mut Run) + Send) {
     with_seed(0, || play(&mut Run::new(setup)));
+}
+
+fn without_visitors(setup: Setup, play: impl FnOnce(&mut Run) + Send) {
+    with_seed(0, || play(&mut Run::found(setup)));
+}
+
+/// Demands that `core` serves all visitors within `bound` from now on.
+fn await_served(run: &mut Run, core: &BTreeSet<usize>, bound: Bound) {
+    let claim = Claim::new(run, core, bound);
+    await_service(run, &claim);
 }
 
 fn others(run: &Run, machines: &BTreeSet<usize>) -> BTreeSet<usize> {
@@ -44,16 +59,6 @@ fn a_flooded_majority_is_not_displaced_until_it_dies() {
         majority.iter().for_each(|machine| run.inject(*machine, Fault::Power));
         // A contested point rests, so a death during a flood is seen up to 200 s later.
         demand_service(run, &survivor, Bound { new: 360, returning: 380 });
-    });
-}
-
-#[test]
-fn the_only_node_with_a_backend_serves_although_it_is_cut_off() {
-    scenario(Setup::lan(3, ROULETTE), |run| {
-        let site = BTreeSet::from_iter(run.listed().pop_first());
-        run.part(&site);
-        others(run, &site).into_iter().for_each(|machine| run.inject(machine, Fault::Backend));
-        demand_service(run, &site, Bound::NO_MAJORITY);
     });
 }
 
@@ -102,23 +107,14 @@ fn a_change_is_published_although_the_publishers_disk_fails() {
     });
 }
 
-/// The last running machine is the only voter. The stopped ones cannot tell whether it lives.
+/// `rules::check_visit` counts.
 #[test]
-fn machines_that_were_stopped_become_a_cluster_without_the_last_voter() {
-    scenario(Setup::lan(3, ""), |run| {
-        let stopped = BTreeSet::from([0, 1]);
-        for machine in &stopped {
-            run.inject(*machine, Fault::Stop);
-            run.pass(35);
+fn a_node_that_is_cut_off_for_half_an_hour_visits_the_other_one_seldom() {
+    without_visitors(Setup { has_checks: false, ..Setup::lan(2, "") }, |run| {
+        run.cut_path(0, 1);
+        run.pass(30 * 60);
+        if run.all().all(|machine| run.is(machine, |machine| machine.served_visits.is_empty())) {
+            run.fail("no node has made a visit");
         }
-        run.part(&stopped);
-        let began_at = world::now();
-        stopped.iter().for_each(|machine| run.repair(*machine, Fault::Stop));
-        run.await_that("a cluster of two", 25, |run| run.are_one_cluster(&stopped));
-        run.pass(60);
-        run.set_cuts(BTreeSet::clear);
-        run.await_that("one cluster", 120, |run| run.are_one_cluster(&run.all().collect()));
-        run.pass(25);
-        run.demand_no_loss(began_at);
     });
 }

@@ -1,7 +1,9 @@
-//! Draws a cluster and any faults. Then it picks one node or a majority, the *core*, repairs only
-//! that, and leaves all other faults for good. Visitors have to be served again within the times of
-//! `docs/reference/cluster.md`, and from then on. In the end everything is repaired, and the
-//! machines have to be one cluster again.
+//! Draws a cluster, and any faults and commands. Then it picks one node or a majority, the *core*,
+//! repairs only that, and leaves all other faults for good. Visitors have to be served again within
+//! the times of `docs/reference/cluster.md`, and from then on. In the end everything is repaired,
+//! and the machines have to be one cluster again, with open keys and served visitors.
+
+mod events;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
@@ -10,43 +12,18 @@ use std::time::Duration;
 
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand::{random_bool, random_range};
-use rustbalance_onion::simulation::VisitOutcome;
 use rustbalance_types::clock;
 
+use self::events::Events;
+use crate::orders;
 use crate::random::{ms, with_seed};
-use crate::rules;
-use crate::run::{PUZZLES, ROULETTE, Run, STANDBY, Setup};
-use crate::visitors::Visit;
-use crate::world::{self, Fault, World};
+use crate::run::{Run, TICK};
+use crate::service::{Bound, Claim, await_service, demand_service};
+use crate::setup::{PUZZLES, ROULETTE, STANDBY, Setup};
+use crate::world::{self, Fault, Machine, Standing};
 
-const FAULTS: [Fault; 16] = {
-    use Fault::*;
-    [
-        Power, Power, Power, Kill, Stop, Freeze, Freeze, Tor, Backend, Backend, Disk, Lock,
-        FastClock, SlowClock, Flood, FullLink,
-    ]
-};
-
-/// How long visitors have to go on being served after the bound.
-const HOLD_SECONDS: u64 = 70;
-/// A visit has ended after this time.
-const VISIT_SECONDS: u64 = 25;
 /// The time in which machines that are all repaired become one cluster, at the pace `lan`.
 const REUNION_SECONDS: u64 = 120;
-
-/// The seconds after the last fault from which new and returning visitors are served.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Bound {
-    pub new: u64,
-    pub returning: u64,
-}
-
-impl Bound {
-    pub(crate) const MAJORITY: Bound = Bound { new: 30, returning: 45 };
-    pub(crate) const MAJORITY_ON_WAN_OR_WITHOUT_TOR: Bound = Bound { new: 45, returning: 60 };
-    pub(crate) const NO_MAJORITY: Bound = Bound { new: 100, returning: 120 };
-    pub(crate) const CUT_OFF_BEFORE: Bound = Bound { new: 160, returning: 180 };
-}
 
 fn pick<T: Copy>(choices: &[T]) -> T {
     *choices.choose(&mut rand::rng()).expect("there are choices")
@@ -60,121 +37,44 @@ fn draw_setup() -> Setup {
         7..9 => (random_range(100..=1000), true),
         _ => (random_range(1000..=1500), true),
     };
-    Setup { size, round_trip_ms, is_wan, tables: pick(&["", ROULETTE, ROULETTE, STANDBY, PUZZLES]) }
-}
-
-/// Breaks or repairs something that does not affect the `spared` machines among themselves.
-fn draw_event(run: &mut Run, spared: &BTreeSet<usize>) {
-    let others = Vec::from_iter(run.all().filter(|machine| !spared.contains(machine)));
-    // Most faults go to the machines that matter most.
-    let mut targets = Vec::from_iter(run.listed().into_iter().chain(run.leader()));
-    targets.retain(|machine| others.contains(machine) && random_bool(0.7));
-    let target = pick(if targets.is_empty() { &others } else { &targets });
-    let some = BTreeSet::from_iter(others.iter().copied().filter(|_| random_bool(0.5)));
-    let group = if random_bool(0.5) { BTreeSet::from_iter(others.clone()) } else { some };
-    match random_range(0..16) {
-        0..5 => run.inject(target, pick(&FAULTS)),
-        5..9 => {
-            let fault = pick(&FAULTS);
-            group.iter().for_each(|machine| run.inject(*machine, fault));
-        }
-        9 => run.part(&BTreeSet::from([target])),
-        10 => run.part(&group),
-        // The web servers stand on one side of a partition.
-        11 => {
-            run.part(&group);
-            group.iter().for_each(|machine| run.inject(*machine, Fault::Backend));
-        }
-        12 => {
-            let peers =
-                Vec::from_iter(run.all().filter(|peer| *peer != target && random_bool(0.7)));
-            let is_outgoing = random_bool(0.5);
-            let way = |peer| if is_outgoing { (target, peer) } else { (peer, target) };
-            run.set_cuts(|cuts| cuts.extend(peers.into_iter().map(way)));
-        }
-        13 => run.upgrade(target),
-        14 => run.repair_all(target),
-        _ => run.set_cuts(BTreeSet::clear),
+    Setup {
+        size,
+        round_trip_ms,
+        is_wan,
+        tables: pick(&["", ROULETTE, ROULETTE, STANDBY, PUZZLES]),
+        spares: usize::from(random_bool(0.4)),
+        is_sealed: random_bool(0.4),
+        is_private: random_bool(0.3),
+        has_checks: random_bool(0.5),
+        looks_for_theft: random_bool(0.5),
     }
 }
 
 /// Returns the bound for a `core` that has had no fault of its own.
 fn bound(run: &Run, core: &BTreeSet<usize>) -> Bound {
-    let Setup { size, round_trip_ms, is_wan, .. } = run.setup;
-    let has_lost_tor = world::with(|world| world.machines.iter().any(|one| one.has(Fault::Tor)));
-    if 2 * core.len() <= size || round_trip_ms > 1000 {
+    let has_lost_tor = run.all().any(|machine| run.is(machine, |machine| machine.has(Fault::Tor)));
+    if !world::with(|world| world.is_majority(core.len())) || !run.setup.fits_profile() {
         Bound::NO_MAJORITY
-    } else if is_wan || has_lost_tor {
+    } else if world::with(|world| world.is_wan()) || has_lost_tor {
         Bound::MAJORITY_ON_WAN_OR_WITHOUT_TOR
     } else {
         Bound::MAJORITY
     }
 }
 
-/// Returns the exception of the manual that covers a lost visit.
-fn exception(
-    world: &World,
-    core: &BTreeSet<usize>,
-    bound: Bound,
-    visit: &Visit,
-) -> Option<&'static str> {
-    let point = visit.point.filter(|_| visit.outcome == VisitOutcome::Silent)?;
-    let owner = &world.machines[world.relays.owners[&point]];
-    if owner.has(Fault::Flood) && owner.is_running() && owner.reaches_tor() {
-        return Some("a flooded owner defends its points");
-    }
-    let serves = |machine: &usize| {
-        let machine = &world.machines[*machine];
-        machine.is_running() && machine.reaches_tor() && !machine.has(Fault::Backend)
-    };
-    let has_other = visit.descriptor.iter().any(|descriptor| descriptor.owners.iter().any(serves));
-    if has_other && bound.new >= Bound::NO_MAJORITY.new {
-        return Some("without a majority, dead points stay beside points that serve");
-    }
-    if visit.is_returning && world.relays.taken_at.contains_key(&point) {
-        return Some("an owner has taken a point back, and failed again within ten minutes");
-    }
-    let publisher = world.relays.published.last().map(|(_, newest)| newest.uploader);
-    let mut survivors = core.iter().copied().chain(publisher);
-    let have_keys = survivors.all(|machine| rules::may_have_keys(world, machine, &point));
-    (visit.is_returning && !have_keys).then_some("a survivor lacks the keys that close a point")
-}
-
-/// Lets the time of `bound` pass and more, and fails if a later visitor is lost.
-pub(crate) fn demand_service(run: &mut Run, core: &BTreeSet<usize>, bound: Bound) {
-    let faults_ended_at = world::now();
-    world::with(|world| world.tell(format_args!("the core is {core:?}; {bound:?}")));
-    run.pass(bound.returning + HOLD_SECONDS + VISIT_SECONDS);
-    let mut exceptions = BTreeSet::new();
-    let mut last_lost = [0; 2];
-    for visit in run.lost_visits(faults_ended_at).iter().rev() {
-        let after = (visit.began_at - faults_ended_at).as_secs();
-        let is_late = after >= if visit.is_returning { bound.returning } else { bound.new };
-        match world::with(|world| exception(world, core, bound, visit)) {
-            Some(exception) => exceptions.extend(is_late.then_some(exception)),
-            None if is_late => run.fail(&format!("after {after} s {}", run.describe(visit))),
-            None => {
-                let last = &mut last_lost[usize::from(visit.is_returning)];
-                *last = after.max(*last);
-            }
-        }
-    }
-    println!("bound {}: the last losses came after {last_lost:?} s", bound.new);
-    exceptions.iter().for_each(|exception| println!("exception: {exception}"));
-}
-
-/// Fails if the HSDirs have seen too much of the service.
+/// Fails if the network has seen too much of the service.
 fn demand_bounded_requests(run: &Run) {
     let minutes = u32::try_from(world::now().as_secs().div_ceil(60)).expect("a run is short");
     for machine in run.all() {
-        let counts = |world: &mut World| {
-            (world.machines[machine].uploads, world.machines[machine].downloads)
-        };
-        let (uploads, downloads) = world::with(counts);
+        let [uploads, downloads, visits] = world::with(|world| {
+            let Machine { uploads, downloads, visits, .. } = world.machines[machine];
+            [uploads, downloads, visits]
+        });
         // A round has 16 uploads, and a full probe 4 downloads. A refused upload adds a download.
-        if uploads > 3 * 16 * minutes || downloads > 6 * 4 * minutes {
+        // A visit that fails has a second round.
+        if uploads > 3 * 16 * minutes || downloads > 6 * 4 * minutes || visits > 3 * minutes {
             run.fail(&format!(
-                "node-{machine} has made {uploads} uploads and {downloads} downloads"
+                "node-{machine} has made {uploads} uploads, {downloads} downloads, {visits} visits"
             ));
         }
     }
@@ -183,9 +83,15 @@ fn demand_bounded_requests(run: &Run) {
 /// Stops and upgrades nodes one after the other, which may lose no visitor.
 fn run_planned(run: &mut Run) {
     let began_at = world::now();
+    if random_bool(0.3) && !run.rolling_restart(0..run.setup.size) {
+        run.fail("a healthy cluster forbids its rolling restart");
+    }
+    await_reunion(run);
     for _ in 0..3 {
+        run.pass(random_range(10..30));
         let listed = Vec::from_iter(run.listed());
-        let machine = if random_bool(0.7) { pick(&listed) } else { random_range(run.all()) };
+        let machine =
+            if random_bool(0.7) { pick(&listed) } else { random_range(0..run.setup.size) };
         if random_bool(0.3) {
             run.upgrade(machine);
         } else {
@@ -195,48 +101,109 @@ fn run_planned(run: &mut Run) {
         }
         run.pass(5);
         await_reunion(run);
-        run.pass(random_range(10..30));
     }
+    run.pass(30);
     run.demand_no_loss(began_at);
 }
 
-fn run_faults(run: &mut Run) {
+fn draw_core(run: &Run) -> BTreeSet<usize> {
     let size = run.setup.size;
     let core_size = if size > 2 && random_bool(0.5) { size / 2 + 1 } else { 1 };
-    let mut machines = Vec::from_iter(run.all());
+    let mut machines = Vec::from_iter(0..size);
     machines.shuffle(&mut rand::rng());
     if random_bool(0.7) {
-        let (listed, leader) = (run.listed(), run.leader());
+        let listed = run.listed();
+        let leader = run.leader();
         machines.sort_by_key(|machine| (listed.contains(machine), leader == Some(*machine)));
     }
-    let core = BTreeSet::from_iter(machines.into_iter().take(core_size));
+    machines.into_iter().take(core_size).collect()
+}
+
+fn run_faults(run: &mut Run) {
+    let core = draw_core(run);
     let is_spared = random_bool(0.7);
-    let spared = if is_spared { core.clone() } else { BTreeSet::new() };
-    for _ in 1..pick(&[1, 2, 2, 3, 4, 6, 9]) {
-        draw_event(run, &spared);
-        run.pass_time(ms(0..=pick(&[0, 3000, 30_000, 90_000])));
+    let mut events = Events::new(&core, is_spared);
+    for _ in 1..pick(&[1, 2, 2, 3, 4, 6, 9, 12]) {
+        events.draw(run);
+        // A process that is started needs a step to read its files.
+        run.pass_time(TICK + ms(0..=pick(&[0, 3000, 30_000, 90_000])));
     }
     let was_in_majority = world::with(|world| {
         let is_recent = |at: Duration| at + Duration::from_secs(1) >= world::now();
         core.iter().any(|machine| is_recent(world.machines[*machine].in_majority_at))
     });
-    draw_event(run, &spared);
+    events.draw(run);
     core.iter().for_each(|machine| run.repair_all(*machine));
     run.set_cuts(|cuts| cuts.retain(|(from, to)| !core.contains(from) || !core.contains(to)));
+    if run.setup.is_sealed && !is_spared {
+        core.iter().for_each(|machine| unlock_if_locked(run, *machine));
+    }
     let bound =
         if is_spared && was_in_majority { bound(run, &core) } else { Bound::CUT_OFF_BEFORE };
     demand_service(run, &core, bound);
+    heal(run, *core.first().expect("the core has a machine"), events.has_given_orders);
+}
+
+fn unlock_if_locked(run: &mut Run, machine: usize) {
+    run.await_process(machine);
+    if !run.is(machine, Machine::is_open) {
+        run.unlock(machine);
+    }
+}
+
+/// Repairs everything. The operator works on `issuer`, and at last readmits the evicted machines.
+fn heal(run: &mut Run, issuer: usize, has_given_orders: bool) {
     run.set_cuts(BTreeSet::clear);
     run.all().for_each(|machine| run.repair_all(machine));
+    run.all().for_each(|machine| run.await_process(machine));
+    if has_given_orders {
+        run.pass_time(2 * world::with(|world| orders::hearing_time(world)));
+        if run.setup.is_sealed {
+            run.unlock(issuer);
+        }
+        admit(run, Standing::Uncertain, issuer);
+    }
+    if !run.with_standing(Standing::Evicted).is_empty() {
+        await_reunion(run);
+        let are_outside = |run: &Run| {
+            let evicted = run.with_standing(Standing::Evicted);
+            evicted.iter().all(|machine| run.is(*machine, Machine::is_outside))
+        };
+        run.await_that("the evicted machines are outside", 60, are_outside);
+        admit(run, Standing::Evicted, issuer);
+    }
+    let admitted = run.with_standing(Standing::Admitted);
+    let claim = Claim::new(run, &admitted, Bound::CUT_OFF_BEFORE);
     await_reunion(run);
+    if run.setup.fits_profile() {
+        let are_open = |run: &Run| admitted.iter().all(|other| run.is(*other, Machine::is_open));
+        run.await_that("all keys are open", 60, are_open);
+    }
+    await_service(run, &claim);
+}
+
+/// Lets the machines of this `standing` join. The cluster may still be finding together.
+fn admit(run: &mut Run, standing: Standing, issuer: usize) {
+    for machine in run.with_standing(standing) {
+        let deadline = world::now() + Duration::from_secs(reunion_seconds());
+        while !run.join(machine, issuer) {
+            if world::now() > deadline {
+                run.fail(&format!("node-{machine} cannot join a cluster that has no fault"));
+            }
+            run.pass(10);
+        }
+    }
+}
+
+fn reunion_seconds() -> u64 {
+    REUNION_SECONDS * if world::with(|world| world.is_wan()) { 2 } else { 1 }
 }
 
 fn await_reunion(run: &mut Run) {
     // Beyond its profile's round trip, a cluster need not keep a leader.
-    if run.setup.round_trip_ms <= 1000 {
-        let seconds = REUNION_SECONDS * if run.setup.is_wan { 2 } else { 1 };
-        let all = BTreeSet::from_iter(run.all());
-        run.await_that("one cluster", seconds, |run| run.are_one_cluster(&all));
+    if run.setup.fits_profile() {
+        let admitted = run.with_standing(Standing::Admitted);
+        run.await_that("one cluster", reunion_seconds(), |run| run.are_one_cluster(&admitted));
     }
 }
 
@@ -284,7 +251,7 @@ fn one_seed() {
         let mut run = Run::new(setup);
         // Each join has caused a round.
         world::with(|world| world.machines.iter_mut().for_each(|machine| machine.uploads = 0));
-        if run.setup.round_trip_ms <= 1000 && random_bool(0.1) {
+        if run.setup.fits_profile() && random_bool(0.1) {
             run_planned(&mut run);
         } else {
             run_faults(&mut run);

@@ -4,6 +4,7 @@
 //! * The newest circuit takes a point.
 //! * A relay acknowledges introductions until it learns that the circuit has closed. From a machine
 //!   that is silent, it never does.
+//! * A machine whose clock is days off has no timely directory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,7 +24,7 @@ use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 use tor_checkable::{SelfSigned as _, Timebound as _};
 use tor_hscrypto::Subcredential;
-use tor_hscrypto::pk::{HsBlindId, HsId, HsIdKey};
+use tor_hscrypto::pk::{HsBlindId, HsClientDescEncKeypair, HsId, HsIdKey};
 use tor_linkspec::{OwnedCircTarget, RelayIds};
 use tor_netdir::NetDir;
 use tor_netdir::testnet::construct_custom_netdir_with_params;
@@ -31,9 +32,11 @@ use tor_netdoc::doc::hsdesc::{HsDesc, IntroPointDesc};
 use tor_netdoc::doc::netstatus::{Lifetime, SharedRandVal};
 use tor_netdoc::types::relay_flags::RelayFlag;
 
+use crate::backend::{Client, ClientKind};
+use crate::orders;
 use crate::random::ms;
 use crate::rules::{self, Permit};
-use crate::world::{self, Fault, World};
+use crate::world::{self, DAY_SECONDS, Fault, World};
 
 /// How long a circuit or a visit waits for an answer that does not come.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -59,6 +62,13 @@ pub(crate) struct RelayCircuit {
     pub established_at: Duration,
 }
 
+/// A machine's arrival at a client's rendezvous point.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Rendezvous {
+    pub machine: usize,
+    pub at: Duration,
+}
+
 pub(crate) struct Relays {
     pub netdir: Arc<NetDir>,
     /// The keys of each live period.
@@ -66,16 +76,20 @@ pub(crate) struct Relays {
     /// The blinded key that clients use, and the HSDirs that they ask.
     pub client_key: HsBlindId,
     pub asked: Vec<RelayIds>,
+    /// The key of the visitors of a private service.
+    authorization: Option<HsClientDescEncKeypair>,
     held: BTreeMap<(RelayIds, [u8; 32]), Arc<Descriptor>>,
     parsed: Vec<Arc<Descriptor>>,
     /// Each descriptor for `client_key` that was the newest at an HSDir, and since when.
     pub published: Vec<(Duration, Arc<Descriptor>)>,
     pub circuits: BTreeMap<PointKey, RelayCircuit>,
     pub owners: BTreeMap<PointKey, usize>,
-    /// When another node last took each point.
-    pub taken_at: BTreeMap<PointKey, Duration>,
+    /// When another node has taken a point.
+    pub taken: Vec<(Duration, PointKey)>,
     /// The clients that wait at rendezvous points.
-    waiting: BTreeMap<[u8; 20], oneshot::Sender<VisitOutcome>>,
+    waiting: BTreeMap<[u8; 20], Client>,
+    /// The clients that a machine has joined there, and that wait for their streams.
+    joined: BTreeMap<[u8; 20], Rendezvous>,
 }
 
 /// A machine's end of a [`RelayCircuit`].
@@ -88,7 +102,7 @@ pub(crate) struct PointCircuit {
 pub(crate) struct ModelAccess(pub usize);
 
 impl Relays {
-    pub(crate) fn new(onion: &str) -> Relays {
+    pub(crate) fn new(onion: &str, authorization: Option<HsClientDescEncKeypair>) -> Relays {
         let hour = Duration::from_secs(3600);
         let valid_after = SystemTime::UNIX_EPOCH + world::START - hour / 6;
         let lifetime = Lifetime::new(valid_after, valid_after + hour, valid_after + hour * 3);
@@ -120,13 +134,15 @@ impl Relays {
             periods,
             client_key,
             asked,
+            authorization,
             held: BTreeMap::new(),
             parsed: Vec::new(),
             published: Vec::new(),
             circuits: BTreeMap::new(),
             owners: BTreeMap::new(),
-            taken_at: BTreeMap::new(),
+            taken: Vec::new(),
             waiting: BTreeMap::new(),
+            joined: BTreeMap::new(),
         }
     }
 
@@ -147,34 +163,17 @@ impl Relays {
         round.flat_map(|(_, one)| one.owners.iter().copied()).collect()
     }
 
-    fn parse(
-        &mut self,
-        text: Arc<str>,
-        uploader: usize,
-        permit: Option<Permit>,
-    ) -> Arc<Descriptor> {
-        if let Some(known) = self.parsed.iter().rfind(|known| known.text == text) {
-            return Arc::clone(known);
-        }
-        let decrypt = |(key, subcredential): &(HsBlindId, Subcredential)| {
-            let outer = HsDesc::parse(&text, key).ok()?.dangerously_assume_wellsigned();
-            let inner = outer.dangerously_assume_timely().decrypt(subcredential, None).ok()?;
+    /// Returns a descriptor and its blinded key, if this client can read it.
+    pub(crate) fn decrypt(
+        &self,
+        text: &str,
+        client: Option<&HsClientDescEncKeypair>,
+    ) -> Option<(HsBlindId, HsDesc)> {
+        self.periods.iter().find_map(|(key, subcredential)| {
+            let outer = HsDesc::parse(text, key).ok()?.dangerously_assume_wellsigned();
+            let inner = outer.dangerously_assume_timely().decrypt(subcredential, client).ok()?;
             Some((*key, inner.dangerously_assume_timely().dangerously_assume_wellsigned()))
-        };
-        let (key, inner) = self.periods.iter().find_map(decrypt).expect("a client can read it");
-        let points = Vec::from_iter(inner.intro_points().iter().map(key_of));
-        let descriptor = Arc::new(Descriptor {
-            key,
-            revision: inner.revision().into(),
-            owners: points.iter().map(|point| self.owners[point]).collect(),
-            points,
-            has_puzzle: !inner.pow_params().is_empty(),
-            uploader,
-            permit,
-            text,
-        });
-        self.parsed.push(Arc::clone(&descriptor));
-        descriptor
+        })
     }
 
     /// Gives a point to a new circuit of `machine`.
@@ -193,6 +192,35 @@ impl Relays {
 
 fn key_of(point: &IntroPointDesc) -> PointKey {
     *point.ipt_sid_key().as_bytes()
+}
+
+/// Reads an uploaded descriptor as a visitor does.
+fn parse(
+    world: &mut World,
+    text: Arc<str>,
+    uploader: usize,
+    permit: Option<Permit>,
+) -> Option<Arc<Descriptor>> {
+    if let Some(known) = world.relays.parsed.iter().rfind(|known| known.text == text) {
+        return Some(Arc::clone(known));
+    }
+    orders::check_readers(world, uploader, &text);
+    let decrypted = world.relays.decrypt(&text, world.relays.authorization.as_ref());
+    world.demand(decrypted.is_some(), format_args!("no visitor can read node-{uploader}'s upload"));
+    let (key, inner) = decrypted?;
+    let points = Vec::from_iter(inner.intro_points().iter().map(key_of));
+    let descriptor = Arc::new(Descriptor {
+        key,
+        revision: inner.revision().into(),
+        owners: points.iter().map(|point| world.relays.owners[point]).collect(),
+        points,
+        has_puzzle: !inner.pow_params().is_empty(),
+        uploader,
+        permit,
+        text,
+    });
+    world.relays.parsed.push(Arc::clone(&descriptor));
+    Some(descriptor)
 }
 
 /// An upload arrives. Returns whether the HSDir accepts it.
@@ -215,10 +243,13 @@ fn store(world: &mut World, hsdir: RelayIds, new: &Arc<Descriptor>) -> bool {
 }
 
 /// Sends a client's introduction to a point, and waits for the client's stream.
-pub(crate) async fn introduce(point: PointKey) -> VisitOutcome {
+pub(crate) async fn introduce(
+    point: PointKey,
+    kind: ClientKind,
+) -> (VisitOutcome, Option<Rendezvous>) {
     sleep(ms(500..=1500)).await;
     let cookie = rand::random();
-    let (sender, rendezvous) = oneshot::channel();
+    let (sender, answer) = oneshot::channel();
     let is_acknowledged = world::with(|world| {
         let Some(circuit) = world.relays.circuits.get(&point) else { return false };
         let machine = &mut world.machines[circuit.machine];
@@ -227,28 +258,44 @@ pub(crate) async fn introduce(point: PointKey) -> VisitOutcome {
             machine.introductions.push(cookie);
             machine.has_introductions.notify_one();
         }
-        world.relays.waiting.insert(cookie, sender);
+        world.relays.waiting.insert(cookie, Client { kind, outcome: sender });
         true
     });
     if !is_acknowledged {
-        return VisitOutcome::Gone;
+        return (VisitOutcome::Gone, None);
     }
-    let outcome = timeout(TIMEOUT, rendezvous).await;
-    world::with(|world| world.relays.waiting.remove(&cookie));
-    let Ok(Ok(outcome)) = outcome else { return VisitOutcome::Silent };
-    sleep(ms(1000..=2000)).await;
-    outcome
+    let outcome = timeout(TIMEOUT, answer).await;
+    let rendezvous = world::with(|world| {
+        world.relays.waiting.remove(&cookie);
+        world.relays.joined.remove(&cookie)
+    });
+    match outcome {
+        Ok(Ok(outcome)) => {
+            sleep(ms(1000..=2000)).await;
+            (outcome, rendezvous)
+        }
+        _ => (rendezvous.map_or(VisitOutcome::Silent, |_| VisitOutcome::Refused), rendezvous),
+    }
 }
 
-/// `machine` builds the circuit to the client with this `cookie`.
-pub(crate) fn join_client(world: &mut World, machine: usize, cookie: [u8; 20]) {
-    let machine = &world.machines[machine];
-    if machine.reaches_tor()
-        && let Some(client) = world.relays.waiting.remove(&cookie)
-    {
-        let has_backend = !machine.has(Fault::Backend);
-        let _ = client.send(if has_backend { VisitOutcome::Served } else { VisitOutcome::Refused });
+/// `machine` builds the circuit to the client with this `cookie`. Returns that client, if the
+/// circuit reaches it.
+pub(crate) fn join_client(world: &mut World, machine: usize, cookie: [u8; 20]) -> Option<Client> {
+    if !world.machines[machine].reaches_tor() {
+        return None;
     }
+    let client = world.relays.waiting.remove(&cookie)?;
+    world.relays.joined.insert(cookie, Rendezvous { machine, at: world::now() });
+    let machine = &mut world.machines[machine];
+    if client.kind == ClientKind::Visitor && machine.backend_fault().is_some() {
+        machine.failed_streams.push(world::now());
+    }
+    Some(client)
+}
+
+/// Whether a machine's clock is within arti's tolerance for the consensus.
+fn has_directory(machine: usize) -> bool {
+    (-DAY_SECONDS..3 * DAY_SECONDS).contains(&world::clock_ahead_seconds(machine))
 }
 
 impl PointCircuit {
@@ -300,8 +347,9 @@ impl ModelAccess {
 impl TorAccess for ModelAccess {
     fn view(&self) -> NetworkView {
         let ahead = world::clock_ahead_seconds(self.0);
+        let netdir = world::with(|world| Arc::clone(&world.relays.netdir));
         NetworkView {
-            netdir: Some(world::with(|world| Arc::clone(&world.relays.netdir))),
+            netdir: has_directory(self.0).then_some(netdir),
             clock_skew_ms: (ahead != 0).then_some(-1000 * ahead),
             proof_of_fast_clock: (ahead > 0).then(|| "two guards say".to_owned()),
             ..NetworkView::default()
@@ -309,7 +357,12 @@ impl TorAccess for ModelAccess {
     }
 
     fn directory_events(&self) -> BoxStream<'static, ()> {
-        futures::stream::pending().boxed()
+        let machine = self.0;
+        let changes = futures::stream::unfold(has_directory(machine), move |before| async move {
+            world::until(|_| has_directory(machine) != before).await;
+            Some(((), !before))
+        });
+        changes.boxed()
     }
 
     async fn upload(&self, hsdir: OwnedCircTarget, text: Arc<str>) -> Result<(), UploadError> {
@@ -317,7 +370,8 @@ impl TorAccess for ModelAccess {
         if !self.build_circuit().await {
             return Err(RequestError::Timeout { sent: false }.into());
         }
-        let descriptor = world::with(|world| world.relays.parse(text, self.0, permit));
+        let descriptor = world::with(|world| parse(world, text, self.0, permit));
+        let descriptor = descriptor.ok_or_else(|| UploadError::Refused("400".to_owned()))?;
         let hsdir = RelayIds::from_relay_ids(&hsdir);
         // What was sent arrives, even if the publisher no longer wants that.
         let sent = tokio::spawn(async move {
@@ -352,9 +406,10 @@ impl PointAccess for ModelAccess {
     async fn visit(&self, _: VisitedService<'_>, points: &[IntroPointDesc]) -> VisitOutcome {
         let mut best = VisitOutcome::NotAsked;
         if self.build_circuit().await {
-            let mut visits = FuturesUnordered::from_iter(points.iter().map(key_of).map(introduce));
+            let visits = points.iter().map(|point| introduce(key_of(point), ClientKind::Node));
+            let mut visits = FuturesUnordered::from_iter(visits);
             while best < VisitOutcome::Served
-                && let Some(outcome) = visits.next().await
+                && let Some((outcome, _)) = visits.next().await
             {
                 best = best.max(outcome);
             }
@@ -363,6 +418,9 @@ impl PointAccess for ModelAccess {
             let owners = points.iter().map(|point| world.relays.owners[&key_of(point)]);
             let owners = BTreeSet::from_iter(owners);
             world.tell(format_args!("node-{} has visited {owners:?}: {best:?}", self.0));
+            if !owners.contains(&self.0) {
+                rules::check_visit(world, self.0, best);
+            }
         });
         best
     }
@@ -382,7 +440,8 @@ impl EstablishShared for ModelAccess {
         Some(Box::new(world::with(|world| {
             let owner = world.relays.owners[&key];
             world.tell(format_args!("node-{} takes a point of node-{owner}", self.0));
-            world.relays.taken_at.insert(key, world::now());
+            rules::check_closing(world, self.0, owner);
+            world.relays.taken.push((world::now(), key));
             world.relays.establish(key, self.0)
         })))
     }

@@ -3,8 +3,8 @@
 //!
 //! A visitor fetches the descriptor again only when all its points have failed, and avoids a failed
 //! point for two minutes. It gives up if the new descriptor has no other point. A point fails only
-//! if its relay does not know it. A visit is lost at the first point that is silent or refuses the
-//! stream, although C tor might try another.
+//! if its relay does not know it. A visit is lost at the first point that is silent or leaves its
+//! request unanswered, although C tor might try another.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -17,8 +17,9 @@ use rustbalance_onion::simulation::{PointKey, VisitOutcome};
 use tokio::task::spawn_local;
 use tokio::time::sleep;
 
+use crate::backend::ClientKind;
 use crate::random::ms;
-use crate::tor::{self, Descriptor};
+use crate::tor::{self, Descriptor, Rendezvous};
 use crate::world;
 
 const RETURNING_VISITORS: usize = 12;
@@ -33,6 +34,7 @@ pub(crate) struct Visit {
     /// The last point that was tried, and the descriptor that has it.
     pub point: Option<PointKey>,
     pub descriptor: Option<Arc<Descriptor>>,
+    pub rendezvous: Option<Rendezvous>,
 }
 
 #[derive(Default)]
@@ -59,6 +61,7 @@ async fn visit(visitor: Rc<RefCell<Visitor>>, is_returning: bool) {
         outcome: VisitOutcome::Gone,
         point: None,
         descriptor: None,
+        rendezvous: None,
     };
     let mut has_fetched = false;
     while visit.outcome == VisitOutcome::Gone {
@@ -67,7 +70,7 @@ async fn visit(visitor: Rc<RefCell<Visitor>>, is_returning: bool) {
             has_fetched = false;
             visit.point = Some(point);
             visit.descriptor.clone_from(&visitor.borrow().descriptor);
-            visit.outcome = tor::introduce(point).await;
+            (visit.outcome, visit.rendezvous) = tor::introduce(point, ClientKind::Visitor).await;
             if visit.outcome == VisitOutcome::Gone {
                 visitor.borrow_mut().failed_at.insert(point, world::now());
             }

@@ -3,22 +3,29 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
+use std::os::fd::OwnedFd;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant, SystemTime};
 
 use rustbalance_cluster::command::FencingToken;
 use rustbalance_cluster::link::ClusterId;
-use rustbalance_node::cluster::Cluster;
+use rustbalance_cluster::node::Node;
 use rustbalance_types::clock::SimulatedClocks;
 use tokio::runtime::{self, Handle};
 use tokio::sync::Notify;
 
+use crate::orders::GivenOrder;
+use crate::process::Process;
+use crate::setup::Setup;
 use crate::tor::Relays;
 use crate::visitors::Visit;
 
 /// The wall clock at the start: ten minutes after a consensus.
 pub(crate) const START: Duration = Duration::from_secs(20_000 * 86_400 + 14 * 3600 + 600);
+
+pub(crate) const DAY_SECONDS: i64 = 86_400;
 
 /// Something that is wrong with one machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,10 +40,15 @@ pub(crate) enum Fault {
     Freeze,
     /// Its packets to relays are dropped.
     Tor,
+    /// Its web server refuses connections.
     Backend,
+    /// Its web server's packets are dropped.
+    BackendDrops,
+    /// Its web server accepts connections, and answers none.
+    BackendHangs,
     /// Its state directory cannot be written.
     Disk,
-    /// Its keys are locked.
+    /// Its keys are locked, although they are not sealed.
     Lock,
     FastClock,
     SlowClock,
@@ -44,6 +56,22 @@ pub(crate) enum Fault {
     Flood,
     /// Its uplink is full, which adds to every round trip.
     FullLink,
+}
+
+/// The faults of a web server. An earlier one hides a later one.
+pub(crate) const BACKEND_FAULTS: [Fault; 3] =
+    [Fault::Backend, Fault::BackendDrops, Fault::BackendHangs];
+
+/// A machine's place in the cluster, by the operator's commands.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Standing {
+    /// The machine was never asked to join.
+    #[default]
+    Spare,
+    Admitted,
+    Evicted,
+    /// A join or an eviction has not succeeded, and may have had its effect all the same.
+    Uncertain,
 }
 
 /// One machine, whichever process runs on it.
@@ -54,7 +82,12 @@ pub(crate) struct Machine {
     /// When each fault was last repaired.
     pub repaired_at: BTreeMap<Fault, Duration>,
     /// `None` while no process runs.
-    pub cluster: Option<Arc<Cluster>>,
+    pub process: Option<Rc<Process>>,
+    pub standing: Standing,
+    /// When the operator last let it join.
+    pub admitted_at: Duration,
+    /// Whether its configuration has `profile = "wan"`.
+    pub is_wan: bool,
     /// When the current process started.
     pub started_at: Duration,
     /// When a process last began to leave the cluster.
@@ -63,6 +96,8 @@ pub(crate) struct Machine {
     pub is_upgrading: bool,
     /// Whether it has done so.
     pub has_made_room: bool,
+    /// The open keys that it has left to the next one.
+    pub handed_keys: Option<OwnedFd>,
     /// Whether the process has begun to stop.
     pub is_stopping: bool,
     /// The cookies of the introductions that the process has not read yet.
@@ -70,18 +105,42 @@ pub(crate) struct Machine {
     pub has_introductions: Arc<Notify>,
     /// Since when it has run with no fault but a flood.
     pub well_since: Duration,
-    /// When it could last reach a majority.
+    /// When it could last reach a majority of all machines that ever were in the cluster.
     pub in_majority_at: Duration,
+    /// When it could last reach a majority of its acquaintances that are not evicted.
+    pub in_known_majority_at: Duration,
     /// When it could last exchange messages with each other machine.
     pub contact_at: BTreeMap<usize, Duration>,
+    /// The machines with which it has been in one cluster since its admission.
+    pub acquaintances: BTreeSet<usize>,
+    /// The cluster in which it has a quorum, and since when.
+    pub quorum: Option<(ClusterId, Duration)>,
+    /// Since when its process has said that it is in no cluster.
+    pub outside_since: Option<Duration>,
+    /// When its keys were last locked.
+    pub locked_at: Duration,
+    /// When visitors have come to the process since its web server has its fault.
+    pub failed_streams: Vec<Duration>,
     pub uploads: u32,
     pub downloads: u32,
+    /// The rounds of visits to other machines' points.
+    pub visits: u32,
+    /// When such a round was served.
+    pub served_visits: Vec<Duration>,
 }
 
 pub(crate) struct World {
     pub machines: Vec<Machine>,
+    /// Whether the web servers have health checks.
+    pub has_checks: bool,
+    /// The operator's orders that have to hold.
+    pub orders: Vec<GivenOrder>,
+    /// Since when nothing has kept the first machine's news from the second one's disk.
+    pub linked_since: BTreeMap<(usize, usize), Duration>,
     /// Connections from the first machine to the second carry nothing.
     pub cuts: BTreeSet<(usize, usize)>,
+    /// When the faults or the cuts last changed.
+    pub changed_at: Duration,
     pub relays: Relays,
     pub visits: Vec<Visit>,
     /// When a member first held each publish permit.
@@ -114,11 +173,18 @@ pub(crate) const CLOCKS: SimulatedClocks = SimulatedClocks {
 };
 
 /// Makes this thread's world.
-pub(crate) fn begin(size: usize, relays: Relays) {
+pub(crate) fn begin(setup: &Setup, relays: Relays) {
+    let size = setup.machines();
     HOSTS.set(vec![(None, 0); size]);
     WORLD.set(Some(World {
-        machines: (0..size).map(|_| Machine::default()).collect(),
+        machines: (0..size)
+            .map(|_| Machine { is_wan: setup.is_wan, ..Machine::default() })
+            .collect(),
+        has_checks: setup.has_checks,
+        orders: Vec::new(),
+        linked_since: BTreeMap::new(),
         cuts: BTreeSet::new(),
+        changed_at: Duration::ZERO,
         relays,
         visits: Vec::new(),
         permits: BTreeMap::new(),
@@ -180,8 +246,9 @@ pub(crate) async fn until(condition: impl Fn(&World) -> bool) {
     std::future::poll_fn(|context| poll_until(context, &condition)).await;
 }
 
-/// Wakes the tasks that wait for a change of the faults.
+/// Records a change of the faults, and wakes the tasks that wait for one.
 pub(crate) fn wake_all() {
+    with(|world| world.changed_at = now());
     with(|world| std::mem::take(&mut world.waiting)).into_iter().for_each(Waker::wake);
 }
 
@@ -209,11 +276,56 @@ impl Machine {
     }
 
     pub(crate) fn is_running(&self) -> bool {
-        self.cluster.is_some() && !self.is_silent()
+        self.process.is_some() && !self.is_silent()
+    }
+
+    /// Whether a process runs, and is not about to end.
+    pub(crate) fn stays(&self) -> bool {
+        self.is_running() && !self.has(Fault::Stop) && !self.is_stopping && !self.is_upgrading
+    }
+
+    pub(crate) fn backend_fault(&self) -> Option<Fault> {
+        BACKEND_FAULTS.into_iter().find(|fault| self.has(*fault))
+    }
+
+    /// Whether a client who gets through to this machine is served.
+    pub(crate) fn serves(&self) -> bool {
+        self.is_running() && self.reaches_tor() && self.backend_fault().is_none()
+    }
+
+    pub(crate) fn node(&self) -> Option<Arc<Node>> {
+        self.process.as_ref()?.cluster.node()
+    }
+
+    /// Whether its process has its master key in memory.
+    pub(crate) fn is_open(&self) -> bool {
+        self.process.as_ref().is_some_and(|process| process.is_locked() == Some(false))
+    }
+
+    /// Whether its process is in no cluster. Each process says so until it has read its files.
+    pub(crate) fn is_outside(&self) -> bool {
+        let since = self.outside_since.map(|since| since.max(self.started_at));
+        since.is_some_and(|since| now() >= since + Duration::from_secs(1))
     }
 }
 
 impl World {
+    /// Returns the machines for whose standing `is_wanted` holds.
+    pub(crate) fn standing(&self, is_wanted: impl Fn(Standing) -> bool) -> BTreeSet<usize> {
+        let all = 0..self.machines.len();
+        all.filter(|machine| is_wanted(self.machines[*machine].standing)).collect()
+    }
+
+    /// Whether `count` machines are a majority of all that ever were in the cluster.
+    pub(crate) fn is_majority(&self, count: usize) -> bool {
+        2 * count
+            > self.machines.iter().filter(|machine| machine.standing != Standing::Spare).count()
+    }
+
+    pub(crate) fn is_wan(&self) -> bool {
+        self.machines.iter().any(|machine| machine.is_wan)
+    }
+
     /// Whether a connection that `from` has opened to `to` carries bytes.
     pub(crate) fn carries(&self, from: usize, to: usize) -> bool {
         let is_silent = self.machines[from].is_silent() || self.machines[to].is_silent();
@@ -231,10 +343,10 @@ impl World {
         self.story.push(format!("{:7.1}  {what}", now().as_secs_f64()));
     }
 
-    pub(crate) fn demand(&mut self, holds: bool, violation: &str) {
+    pub(crate) fn demand(&mut self, holds: bool, violation: impl std::fmt::Display) {
         if !holds {
             self.tell(format_args!("VIOLATION: {violation}"));
-            self.violations.push(violation.to_owned());
+            self.violations.push(violation.to_string());
         }
     }
 }

@@ -21,6 +21,22 @@ use crate::limits;
 pub const NO_SOURCE_ADDRESS: &str =
     "this machine has no address from which to connect, as when IPv6 is off";
 
+/// Connects to the backend of a test that runs in virtual time.
+#[cfg(feature = "simulation")]
+pub type SimulatedConnect = fn() -> futures::future::BoxFuture<'static, io::Result<net::Stream>>;
+
+#[cfg(feature = "simulation")]
+thread_local! {
+    static SIMULATED: std::cell::Cell<Option<SimulatedConnect>> =
+        const { std::cell::Cell::new(None) };
+}
+
+/// Makes this thread call `connect` in place of connecting to a socket.
+#[cfg(feature = "simulation")]
+pub fn simulate(connect: SimulatedConnect) {
+    SIMULATED.set(Some(connect));
+}
+
 /// Everything that the proxy needs to connect to backends that are not sockets.
 #[derive(Clone, Debug, Default)]
 pub struct Reach {
@@ -191,6 +207,10 @@ async fn connect_first(addresses: &[SockAddr], kind: SocketKind) -> io::Result<n
 
 /// Connect to a socket; there is no time limit.
 async fn connect_socket(address: &SockAddr, kind: SocketKind) -> io::Result<net::Stream> {
+    #[cfg(feature = "simulation")]
+    if let Some(connect) = SIMULATED.get() {
+        return connect().await;
+    }
     loop {
         let connected = match kind {
             SocketKind::Ring => net::connect(address).await,
