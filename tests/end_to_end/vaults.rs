@@ -216,6 +216,30 @@ fn one_unlock_serves_through_all_restarts_and_the_key_is_on_no_disk() {
 }
 
 #[test]
+fn a_lock_reaches_all_nodes_after_one_has_handed_keys_over_with_a_clock_a_month_fast() {
+    let (lab, _) = crate::lab();
+    let (mut nodes, _kept, _) = cluster(lab, ["master"; 2], "");
+    kill(&mut nodes[0]);
+    let dir = nodes[0].service.take_dir();
+    nodes[0].service = Service::start_with_clock(lab, &nodes[0].spec, dir, "+30d");
+    wait_for(&nodes, ["open"; 3]);
+    nodes[1..].iter_mut().for_each(kill);
+    nodes[1..].iter_mut().for_each(|node| start(lab, node));
+    wait_for(&nodes, ["open"; 3]);
+
+    nodes.iter_mut().for_each(kill);
+    nodes.iter_mut().for_each(|node| start(lab, node));
+    is_told(&nodes, 1, "vault unlock");
+    unlock(&nodes[1]);
+    wait_for(&nodes, ["open"; 3]);
+    let (code, said) = run(&nodes[1], &["vault", "lock", "--cluster"]);
+    assert_eq!(code, 0, "{said}");
+    wait_for(&nodes, ["locked"; 3]);
+    unlock(&nodes[2]);
+    wait_for(&nodes, ["open"; 3]);
+}
+
+#[test]
 fn a_running_cluster_is_sealed_node_by_node() {
     let (lab, _) = crate::lab();
     // The second node gets credentials, and the third one the master key.

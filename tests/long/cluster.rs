@@ -4,6 +4,7 @@
 mod defences;
 mod demo;
 mod differences;
+mod evictions;
 mod liveness;
 mod lost_tor;
 mod mixed;

@@ -4,7 +4,7 @@
 //! | file | contents |
 //! |---|---|
 //! | `node.key` | the machine's Ed25519 key (PKCS#8 in PEM), readable only by the file's owner |
-//! | `cluster.json` | the cluster's ID, and the public keys and addresses of its machines |
+//! | `cluster.json` | the cluster's ID, its machines' public keys and addresses, and evictions |
 //!
 //! A new machine needs a ticket to join a cluster. With `cluster.json`, a restarted process rejoins
 //! without a ticket.
@@ -25,8 +25,12 @@ use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 pub(crate) use self::membership_file::MembershipFile;
+pub use self::membership_file::WriteState;
 use crate::command::{Name32, NamedMachine};
+use crate::evictions::Evictions;
+use crate::limits::CLUSTER_MACHINES_MAX;
 use crate::link::{ClusterId, Identity, pkcs8};
+use crate::state::check_lengths;
 use crate::ticket::PeerEndpoint;
 
 /// The name of the machine's key file in the state directory.
@@ -96,8 +100,9 @@ pub fn check_identity(state_dir: &Path) -> Result<(), FileError> {
     if state_dir.join(KEY_FILE).exists() { identity(state_dir).map(drop) } else { Ok(()) }
 }
 
-/// The contents of `cluster.json`: the cluster of which this machine was last a member.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The contents of `cluster.json`: the cluster of which this machine was last a member. The vaults'
+/// reports carry them too, so that every machine hears of every admission and eviction.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredMembership {
     /// The cluster's ID.
     pub cluster: ClusterId,
@@ -119,6 +124,9 @@ pub struct StoredMembership {
     /// did not answer then, and have not joined since.
     #[serde(default)]
     pub lost: Vec<NamedMachine>,
+    /// The evictions. No other field has a machine that is evicted.
+    #[serde(default, skip_serializing_if = "Evictions::is_empty")]
+    pub(crate) evictions: Evictions,
 }
 
 impl StoredMembership {
@@ -130,6 +138,43 @@ impl StoredMembership {
             .map(|endpoint| endpoint.machine)
             .chain(self.known.iter().copied())
             .collect()
+    }
+
+    /// Adds the evictions and the machines of `other`, with the addresses and names that this
+    /// membership lacks. Nothing is lost if `other` knows less.
+    pub(crate) fn merge(&mut self, other: &StoredMembership) {
+        self.evictions.merge(&other.evictions);
+        self.remove_evicted();
+        let mut known = self.known();
+        for machine in other.known() {
+            let is_full = !known.contains(&machine) && known.len() >= CLUSTER_MACHINES_MAX;
+            if is_full || self.evictions.is_evicted(machine) {
+                continue;
+            }
+            if known.insert(machine) {
+                self.known.push(machine);
+            }
+            if self.endpoints.iter().all(|endpoint| endpoint.machine != machine) {
+                let theirs = other.endpoints.iter().find(|endpoint| endpoint.machine == machine);
+                let valid =
+                    theirs.filter(|endpoint| check_lengths("", &endpoint.addresses).is_ok());
+                self.endpoints.extend(valid.cloned());
+            }
+            if self.names.iter().all(|named| named.machine != machine) {
+                let theirs = other.names.iter().find(|named| named.machine == machine);
+                let valid = theirs.filter(|named| check_lengths(&named.name, &[]).is_ok());
+                self.names.extend(valid.cloned());
+            }
+        }
+    }
+
+    pub(crate) fn remove_evicted(&mut self) {
+        let stays = |machine: &Name32| !self.evictions.is_evicted(*machine);
+        self.endpoints.retain(|endpoint| stays(&endpoint.machine));
+        self.known.retain(stays);
+        self.voters.retain(stays);
+        self.names.retain(|named| stays(&named.machine));
+        self.lost.retain(|named| stays(&named.machine));
     }
 
     /// Reads `cluster.json`, if it exists.
@@ -174,12 +219,10 @@ impl StoredMembership {
 pub fn sole_membership(machine: Name32, addresses: Vec<String>) -> StoredMembership {
     StoredMembership {
         cluster: rand::random(),
-        changed: 0,
         endpoints: vec![PeerEndpoint { machine, addresses }],
         known: vec![machine],
         voters: vec![machine],
-        names: Vec::new(),
-        lost: Vec::new(),
+        ..StoredMembership::default()
     }
 }
 
@@ -222,10 +265,10 @@ mod tests {
         let endpoints = vec![PeerEndpoint { machine: Name32([1; 32]), addresses }];
         let voters = vec![Name32([1; 32])];
         let names = vec![NamedMachine { machine: Name32([1; 32]), name: "node-a".to_owned() }];
-        let lost = Vec::new();
-        let (cluster, changed, known) = ([7; 16], 3, vec![Name32([2; 32])]);
-        let membership =
-            StoredMembership { cluster, changed, endpoints, known, voters, names, lost };
+        let known = vec![Name32([2; 32])];
+        let mut membership =
+            StoredMembership { endpoints, known, voters, names, ..StoredMembership::default() };
+        membership.evictions.add(Name32([3; 32]), u64::MAX);
         assert_eq!(membership.known().len(), 2);
         membership.store(directory.path()).expect("there is room");
         let read = StoredMembership::load(directory.path()).expect("it was just written");

@@ -15,6 +15,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::command::{Command, Name32, Outcome, UsedTicket, Written};
+use crate::evictions::Evictions;
 use crate::keys::NotGiven;
 use crate::keys::join::Sealed;
 use crate::limits::{CLUSTER_MEMBERS_MAX, CLUSTER_TICKET_BYTES_MAX};
@@ -105,7 +106,7 @@ pub fn cluster_frame(data: &[u8]) -> bool {
     let grant = round_trip::<MasterSigned<NodeGrant>>(&framed);
     assert!(!grant.as_ref().is_some_and(MasterSigned::is_authentic), "a grant is forged");
     let snapshot = round_trip::<State>(&framed);
-    assert!(snapshot.as_ref().is_none_or(|state| state.lost_names().len() == state.lost().len()));
+    snapshot.iter().for_each(|state| Evictions::default().add_logged(ROUTE.cluster, state));
     let accepted = [
         whole.0.is_ok(),
         grant.is_some(),
@@ -281,6 +282,8 @@ mod tests {
                 PeerEndpoint { machine: Name32(random.random()), addresses: texts(&mut random) };
             let ticket = Ticket {
                 cluster: random.random(),
+                lifts: random.random_bool(0.5).then(|| [random.random()].into()),
+                commands_ms: random.random_bool(0.5).then(|| random.random()),
                 settings: None,
                 nonce: Name32(random.random()),
                 until: random.random(),

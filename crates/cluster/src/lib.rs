@@ -21,6 +21,7 @@
 //! | Which member closes a dead machine's introduction points? | [`point_closing`] |
 //! | How does a machine join? | [`ticket`], [`services`], [`membership`] |
 //! | How does a machine rejoin after a restart or a partition? | `rediscovery`, [`files`] |
+//! | Which machines belong to the cluster? | `evictions`, `member/machines.rs`, `node/census.rs` |
 //! | Where is a key handed to a joining node? | `hand_out` in [`keys::join`] |
 //! | Where is a key handed to a restarted node? | `build_hand_over` in `keys/vault/exchange.rs` |
 //!
@@ -34,6 +35,7 @@ pub mod command;
 #[cfg(test)]
 mod distance;
 mod draw;
+mod evictions;
 pub mod files;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;

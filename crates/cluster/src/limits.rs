@@ -12,6 +12,11 @@ pub(crate) use rustbalance_types::limits::*;
 /// The most machines that the cluster remembers, so that they can rejoin without a ticket. Beyond
 /// this number, the machine with the oldest admission is forgotten.
 pub(crate) const CLUSTER_MACHINES_MAX: usize = 256;
+/// The most evicted machines that a machine remembers. Beyond this number, the machine with the
+/// oldest eviction is forgotten.
+pub(crate) const CLUSTER_EVICTED_MACHINES_MAX: usize = 1024;
+/// The most evictions of one machine that are remembered as lifted, and the most that stand.
+pub(crate) const CLUSTER_EVICTIONS_PER_MACHINE_MAX: usize = 256;
 /// The most changes of the selection that the state and a node's history keep. The oldest is
 /// dropped first.
 pub(crate) const CLUSTER_SELECTION_EVENTS_MAX: usize = 128;
@@ -99,7 +104,7 @@ pub(crate) const CLUSTER_PORT_RANGES_MAX: usize = 256;
 
 // Reports and the publish permit.
 
-/// The interval at which a member sends its status report to all other members.
+/// The interval at which a member sends its status report to all other members, at any pace.
 pub(crate) const CLUSTER_REPORT_MS: u64 = 500;
 /// The size limit of the message in which a member lists its onion addresses and introduction
 /// points.
@@ -200,10 +205,14 @@ pub(crate) const VAULT_START_KEYS_SECONDS_MAX: u64 = 60;
 /// A process that was suspended for longer than this assumes that it may have missed the eviction
 /// of a machine.
 pub(crate) const VAULT_PAUSE_SECONDS_MAX: u64 = 30;
-/// How far in the future the timestamp of another node's eviction, lock or wipe may be. An event
-/// with a later timestamp is ignored. The newest timestamp wins, so no real event could override an
-/// event that is dated far in the future.
-pub(crate) const VAULT_CLOCK_AHEAD_MS_MAX: u64 = 24 * 3600 * 1000;
+/// How far in the future a timestamp from another node may be. The limit keeps a member from using
+/// up all timestamps. It is 35,000 years, so that no wrong clock reaches it.
+pub(crate) const VAULT_CLOCK_AHEAD_MS_MAX: u64 = 1 << 50;
+/// The range of the random step that tells locks apart while timestamps are ahead of the clock.
+pub(crate) const VAULT_LOCK_SPREAD_MS: u64 = 1 << 16;
+/// The most locks that a node remembers as lifted. A node that was locked before all of them, and
+/// has been absent since, locks the others again.
+pub(crate) const VAULT_LIFTED_LOCKS_MAX: usize = 256;
 /// The most evictions that a node records. Beyond this number, the oldest eviction is dropped.
 /// Every *grant* (a signed permission to have keys) from before that eviction then becomes void,
 /// whichever machine holds the grant.
@@ -224,6 +233,11 @@ const _: () = assert!(
 // A descriptor's record takes 42 bytes of a command.
 const _: () = assert!(CLUSTER_DOCUMENTS_KNOWN_MAX * 42 + 1024 < CLUSTER_COMMAND_BYTES_MAX);
 const _: () = assert!(CLUSTER_SERVES_BYTES_MAX < CLUSTER_FRAME_BYTES_MAX as usize);
+// An eviction's ID takes 21 bytes of a report.
+const _: () = assert!(
+    CLUSTER_EVICTED_MACHINES_MAX * 2 * CLUSTER_EVICTIONS_PER_MACHINE_MAX * 21
+        < CLUSTER_FRAME_BYTES_MAX as usize
+);
 const _: () = assert!(CLUSTER_MACHINES_MAX >= CLUSTER_MEMBERS_MAX);
 // A starting process must wait longer than one call that times out. It must also wait longer than
 // the pause after which a node sends lost keys again.

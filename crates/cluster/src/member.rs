@@ -9,6 +9,8 @@
 
 pub(crate) mod answers;
 pub mod granted_keys;
+mod host;
+mod machines;
 mod old_release;
 mod referrals;
 mod reports;
@@ -27,20 +29,22 @@ use rustbalance_types::sync::Mutex;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
+pub use self::host::Host;
+use self::host::{REQUEST_TIMEOUT, peer};
 use self::shared_points::ClosingReports;
 use self::tokens::MemberToken;
 use crate::command::{Command, MemberId, Name32, NamedMachine, Outcome, Rejection, Written};
+use crate::evictions::Evictions;
+use crate::files::MembershipFile;
 use crate::keys::join::HostServices;
-use crate::limits::{
-    CLUSTER_MEET_MS, CLUSTER_POINTS_SILENCE_MS, CLUSTER_SNAPSHOT_MS_MAX, CLUSTER_TICKET_BYTES_MAX,
-};
-use crate::link::{ClusterId, Identity, LinkError};
+use crate::limits::{CLUSTER_POINTS_SILENCE_MS, CLUSTER_SNAPSHOT_MS_MAX, CLUSTER_TICKET_BYTES_MAX};
+use crate::link::{ClusterId, LinkError};
 use crate::pace::Pace;
 use crate::point_closing::store::SharedPoints;
 use crate::protections::ServiceProtections;
 use crate::protocol::{
-    AcceptedPointNames, Arrival, Committed, JoinAnswer, MeetAnswer, MemberList, Report, Request,
-    Served, ServicePorts, Welcome,
+    AcceptedPointNames, Arrival, Committed, JoinAnswer, MemberList, Report, Request, Served,
+    ServicePorts, Welcome,
 };
 use crate::raft::Peer;
 use crate::raft::engine::{EngineError, RaftLog, Wrote};
@@ -48,9 +52,6 @@ use crate::raft::network::{Asker, MemberClient};
 use crate::socket::LinkListener;
 use crate::state::{MemberRecord, State};
 use crate::ticket::{PeerEndpoint, TicketError};
-
-/// The timeout of a request between members.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The timeout of a request of a joining machine, whose answer waits for several commits.
 const JOIN_REQUEST_MS: u64 = 10_000;
@@ -127,72 +128,6 @@ struct ReceivedReport {
 /// The onion addresses and introduction points that a member serves.
 pub type Serves = Arc<Vec<Served>>;
 
-/// The data that the local machine needs to found or join a cluster.
-#[derive(Clone, Debug)]
-pub struct Host {
-    /// The machine's identity key.
-    pub identity: Identity,
-    /// The details that the machine sends when it asks to join.
-    pub arrival: Arrival,
-    /// The factor by which all timeouts of the cluster are multiplied.
-    pub pace: Pace,
-    /// Access to the machine's services and their keys.
-    pub services: Arc<dyn HostServices>,
-    /// Counts the invalid or misaddressed messages received. Each such message closes its
-    /// connection.
-    pub wrong_frames: Arc<AtomicU64>,
-}
-
-impl Host {
-    fn peer(&self) -> Peer {
-        peer(self.identity.public(), &self.arrival.addresses)
-    }
-
-    /// Returns a client that sends requests to `endpoint` as a non-member.
-    fn client_for(&self, endpoint: &PeerEndpoint) -> MemberClient {
-        let asker = Asker { identity: self.identity.clone(), cluster: [0; 16], id: 0 };
-        MemberClient::new(Arc::new(asker), 0, peer(endpoint.machine, &endpoint.addresses))
-    }
-
-    /// Sends this machine's current addresses to a peer.
-    pub(crate) async fn send_addresses(&self, endpoint: &PeerEndpoint) {
-        let moved = Request::Moved(self.arrival.addresses.clone());
-        // Ignore a failure: the caller polls, and sends the addresses again.
-        let _ = self.client_for(endpoint).ask::<()>(&moved, self.pace.ms(CLUSTER_MEET_MS)).await;
-    }
-
-    /// Undoes this machine's admission after its member has failed to start. Only the leader can
-    /// commit the removal, so this tries each of the members.
-    async fn undo_admission(&self, endpoints: &[PeerEndpoint], welcome: &Welcome) {
-        let cluster = welcome.cluster;
-        let member = welcome.id;
-        // After `Evict` the machine needs a ticket again. After `Remove` it may rejoin without one.
-        let command = match self.arrival.ticket {
-            Some(_) => Command::Evict { member },
-            None => Command::Remove { member },
-        };
-        let Ok(request) = Written::new(&command).map(Request::Propose) else { return };
-        let asker = Arc::new(Asker { identity: self.identity.clone(), cluster, id: member });
-        for (id, machine) in welcome.list.members.iter().filter(|(id, _)| **id != member) {
-            let Some(endpoint) = endpoints.iter().find(|endpoint| endpoint.machine == *machine)
-            else {
-                continue;
-            };
-            let mut client =
-                MemberClient::new(Arc::clone(&asker), *id, peer(*machine, &endpoint.addresses));
-            if let Ok(Some(_)) = client.ask::<Option<Committed>>(&request, REQUEST_TIMEOUT).await {
-                return;
-            }
-        }
-    }
-
-    /// Asks a peer which cluster it is in.
-    pub(crate) async fn meet(&self, endpoint: &PeerEndpoint) -> Result<MeetAnswer, LinkError> {
-        let timeout = self.pace.ms(CLUSTER_MEET_MS);
-        self.client_for(endpoint).ask(&Request::Meet, timeout).await
-    }
-}
-
 /// The parameters of a new cluster. They are empty unless the new cluster replaces a previous
 /// cluster that has lost more than half of its members at once.
 #[derive(Clone, Debug, Default)]
@@ -214,6 +149,10 @@ pub struct Member {
     pace: Pace,
     /// Access to this machine's services and their keys.
     host_services: Arc<dyn HostServices>,
+    /// The same file as [`Host::membership`].
+    file: Arc<MembershipFile>,
+    /// The evictions that came with this member's admission.
+    welcome_evictions: Arc<Evictions>,
     /// The list of members that another member has sent, and the sender's ID (`None` for the list
     /// with which this member started). The list is used while it is newer than the local log.
     peer_list: Arc<Mutex<(MemberList, Option<MemberId>)>>,
@@ -266,6 +205,8 @@ impl Member {
             asker,
             pace: host.pace,
             host_services: Arc::clone(&host.services),
+            file: Arc::clone(&host.membership),
+            welcome_evictions: Arc::default(),
             wrong_frames: Arc::clone(&host.wrong_frames),
             peer_list: Arc::new(Mutex::new((members, None))),
             last_reports: Arc::default(),
@@ -364,11 +305,12 @@ impl Member {
         welcome: &Welcome,
         listener: LinkListener,
     ) -> Result<Member, MemberError> {
-        let Welcome { id, cluster, list } = welcome.clone();
+        let Welcome { id, cluster, list, evictions } = welcome.clone();
         let is_endpoint = |(_, machine): &(&MemberId, &Name32)| **machine == endpoint.machine;
         let admitter_id = list.members.iter().find(is_endpoint).map_or(0, |(id, _)| *id);
         let asker = Asker { identity: host.identity.clone(), cluster, id };
-        let member = Member::start(asker, host, list).await?;
+        let mut member = Member::start(asker, host, list).await?;
+        member.welcome_evictions = Arc::new(evictions);
         member.start_listening(listener);
         // If the caller drops this future, the member must stop answering.
         let guard = JoinGuard(Some(member.clone()));
@@ -542,10 +484,6 @@ impl Drop for JoinGuard {
             member.stop_listening();
         }
     }
-}
-
-fn peer(machine: Name32, addresses: &[String]) -> Peer {
-    Peer { machine, addresses: addresses.to_vec() }
 }
 
 #[cfg(test)]

@@ -22,19 +22,18 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use rustbalance_status::RouletteLevel;
-use rustbalance_types::clock;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use self::storage::{away_machines, store_at_end, store_membership, store_on_change, sync_rounds};
+pub use self::eviction::AbsentNames;
+use self::storage::{store_at_end, store_on_change, sync_rounds};
 use crate::command::{DocumentName, Name32, Rejection};
-use crate::files::{FileError, MembershipFile};
+use crate::files::{FileError, MembershipFile, StoredMembership};
 use crate::ledger::Rounds;
 use crate::limits::CLUSTER_SILENCE_MS;
 use crate::member::{Founding, Host, Member, MemberError, RETRY_PAUSE};
 use crate::node::{End, Node, Waits};
 use crate::rediscovery::{find_better_cluster, founding_without_absent, rediscover};
 use crate::socket::LinkListener;
-use crate::state::State;
 use crate::ticket::{Grant, PeerEndpoint, Ticket, TicketError};
 
 /// The stage of a machine's membership.
@@ -146,10 +145,7 @@ impl Membership {
     /// Creates the membership, which does nothing until [`Membership::run`] is polled.
     pub fn new(host: Host, waits: Waits, state_dir: PathBuf) -> Membership {
         let (commands, receiver) = mpsc::channel(1);
-        let file = match host.services.vault() {
-            Some(vault) => Arc::clone(&vault.membership),
-            None => MembershipFile::new(state_dir.clone()),
-        };
+        let file = Arc::clone(&host.membership);
         Membership {
             host,
             waits,
@@ -228,11 +224,14 @@ impl Membership {
                     let Some(command) = receiver.recv().await else { return Ok(()) };
                     self.run_command(command, listener).await
                 }
+                Some(membership) if membership.evictions.is_evicted(self.identity()) => {
+                    self.finish_rediscovery(Err(Rejection::Stranger.into()))
+                }
                 Some(membership) => {
                     self.stage.send_replace(MembershipStage::Gathering);
                     let timeout = self.waits.refound;
                     tokio::select! {
-                        found = rediscover(&self.host, &membership, listener, timeout) => {
+                        found = rediscover(&self.host, membership, listener, timeout) => {
                             self.finish_rediscovery(found)
                         }
                         Some(command) = receiver.recv() => {
@@ -304,28 +303,43 @@ impl Membership {
                 let founding = founding_without_absent(&before, |entry| entry.machine == me);
                 Member::found(self.host.clone(), founding, Arc::clone(listener)).await?
             }
-            MembershipCommand::Join(ticket) => self.join(ticket, listener).await?,
+            MembershipCommand::Join(ticket) => return self.join(ticket, listener).await.map(Some),
             MembershipCommand::Forget => {
                 self.file.set(None);
                 self.file.flush()?;
                 return Ok(None);
             }
         };
-        match store_membership(&member, &self.file) {
-            Ok(()) => Ok(Some(member)),
-            Err(error) => {
-                member.end().await;
-                Err(error.into())
-            }
-        }
+        let membership = member.membership(self.file.get()?.as_ref());
+        self.store_first(member, membership).await.map(Some)
     }
 
-    async fn join(&self, ticket: String, listener: &LinkListener) -> Result<Member, MemberError> {
-        let endpoints = Ticket::read(&ticket)?.endpoints;
+    /// Stores the first `membership` of a new member, or ends the member if that fails.
+    async fn store_first(
+        &self,
+        member: Member,
+        membership: StoredMembership,
+    ) -> Result<Member, CommandError> {
+        if let Err(error) = self.file.set_if_stored(membership) {
+            member.end().await;
+            return Err(error.into());
+        }
+        Ok(member)
+    }
+
+    async fn join(&self, text: String, listener: &LinkListener) -> Result<Member, CommandError> {
+        let ticket = Ticket::read(&text).map_err(MemberError::from)?;
         let mut host = self.host.clone();
-        host.arrival.ticket = Some(ticket);
+        host.arrival.ticket = Some(text);
         host.arrival.services = host.services.services();
-        Member::join(host, &endpoints, Arc::clone(listener)).await
+        let member = Member::join(host, &ticket.endpoints, Arc::clone(listener)).await?;
+        // The ticket may be of another cluster, which must not get the machines of the stored one.
+        let membership = member.membership(None);
+        let member = self.store_first(member, membership).await?;
+        if let Some((vault, commands_ms)) = self.host.services.vault().zip(ticket.commands_ms) {
+            vault.note_joined(commands_ms);
+        }
+        Ok(member)
     }
 
     /// Run this member until it ends.
@@ -372,8 +386,7 @@ impl Membership {
 
     /// Returns the stored endpoints of all machines of the cluster, including absent machines.
     fn endpoints(&self) -> Vec<PeerEndpoint> {
-        let stored = self.file.get().ok().flatten();
-        stored.map(|stored| stored.endpoints).unwrap_or_default()
+        self.file.read(|stored| stored.endpoints.clone())
     }
 
     /// Whether the state directory names a cluster that this machine rejoins without a ticket.
@@ -399,7 +412,7 @@ impl Membership {
     /// Ranks put the survivors of a third machine in order, so a cluster of two has only rank 0.
     pub fn rank(&self) -> u64 {
         let Ok(Some(stored)) = self.file.get() else { return 0 };
-        if stored.known().len() + stored.lost.len() <= 2 {
+        if stored.known().len() <= 2 {
             return 0;
         }
         let me = self.identity();
@@ -466,13 +479,7 @@ impl Membership {
         grant: Grant,
         holder: Option<Name32>,
     ) -> Result<String, CommandError> {
-        let node = self.node()?;
-        let member = node.member();
-        let endpoints = member.endpoints();
-        let log_index = member.current().last();
-        let now = clock::wall();
-        let issuer = (member.cluster_id(), member.machine());
-        let ticket = Ticket::new(issuer, lifetime, (grant, holder), (endpoints, log_index), now)?;
+        let ticket = self.node()?.member().ticket(lifetime, grant, holder)?;
         let signed = ticket.sign(&self.host.identity);
         signed.map_err(|error| CommandError::Member(MemberError::Link(error.into())))
     }
@@ -535,12 +542,6 @@ impl Membership {
         if let MembershipStage::Member(node) = self.stage.send_replace(MembershipStage::Gathering) {
             node.member().end().await;
         }
-    }
-
-    /// Returns the names of the machines that are absent and may rejoin without a ticket. Omits the
-    /// machines that were absent at a refounding. [`Self::evict`] accepts each of the names.
-    pub fn away(&self, state: &State) -> Vec<String> {
-        away_machines(&self.file, state)
     }
 
     /// Takes a node's introduction points out of the descriptors, and lists those of a standby node

@@ -10,6 +10,7 @@
 //! | the publisher | renews its lease by committing [`Command::Renew`] |
 //! | the publisher | records descriptors with [`Command::Publish`] before it uploads them |
 
+mod census;
 mod leader;
 mod missing_publisher;
 mod protections;
@@ -35,6 +36,7 @@ use crate::limits::{
     CLUSTER_POLL_MS, CLUSTER_REFOUND_SECONDS_DEFAULT, CLUSTER_ROTATION_SECONDS_DEFAULT,
 };
 use crate::member::{Member, MemberError, RETRY_PAUSE, Serves};
+use crate::pace::Pace;
 use crate::protocol::{Report, Served, ServicePorts, Unable};
 use crate::rotation::{HeldLease, Times};
 use crate::state::State;
@@ -111,6 +113,8 @@ pub struct Node {
     seen_publisher: Mutex<Option<SeenPublisher>>,
     /// When a member last had the permit, as far as this one can tell.
     permit_held_at: Mutex<Duration>,
+    /// When each machine was last heard, as any of its members.
+    heard_at: Mutex<BTreeMap<Name32, Duration>>,
     seen_selection: Mutex<SeenSelection>,
     /// Decides whose introduction points are published, while this member is the leader.
     scheduler: Mutex<Scheduler>,
@@ -122,15 +126,21 @@ impl Node {
     /// Create a node, which is idle until [`Node::run`].
     pub fn new(member: Member, waits: Waits) -> Node {
         let times = Times { lease: member.pace().lease(), rotation: waits.rotation };
+        let pace = Some(member.pace());
         Node {
             member,
             waits,
             times,
-            report: watch::Sender::new(Report { is_adding_rounds: true, ..Report::default() }),
+            report: watch::Sender::new(Report {
+                is_adding_rounds: true,
+                pace,
+                ..Report::default()
+            }),
             serves: watch::Sender::default(),
             lease: watch::Sender::default(),
             seen_publisher: Mutex::default(),
             permit_held_at: Mutex::new(clock::boot_time()),
+            heard_at: Mutex::default(),
             seen_selection: Mutex::default(),
             scheduler: Mutex::new(Scheduler::new(waits.selection)),
             failure_timers: Mutex::default(),
@@ -217,23 +227,6 @@ impl Node {
         self.set_report(|report| &mut report.is_adding_rounds, false);
     }
 
-    /// Whether the log records every descriptor of the cluster. If so, any other descriptor was
-    /// made with a stolen key. The log is complete if no machine is lost
-    /// ([`Self::has_lost_machines`]), and every member answers and has added its earlier
-    /// descriptors ([`Self::note_rounds_added`]).
-    pub fn hears_all(&self) -> bool {
-        let reports = self.member.live_reports();
-        let state = self.member.current();
-        let is_up_to_date = |id: &MemberId| {
-            if *id == self.member.id() {
-                !self.report.borrow().is_adding_rounds
-            } else {
-                reports.get(id).is_some_and(|report| !report.is_adding_rounds)
-            }
-        };
-        state.lost().is_empty() && state.members().keys().all(is_up_to_date)
-    }
-
     /// Returns when the next publisher is due, and how often a publisher's term was cut short.
     pub fn turns(&self) -> (Option<SystemTime>, u64) {
         let seen = *self.seen_publisher.lock();
@@ -277,50 +270,6 @@ impl Node {
     /// [`Node::is_publisher`] may have changed, but not when the lease expires.
     pub fn watch_lease(&self) -> watch::Receiver<HeldLease> {
         self.lease.subscribe()
-    }
-
-    /// Whether any machine has been missing since the cluster was founded anew. Such a *lost*
-    /// machine may be in another cluster, and may be publishing.
-    pub fn has_lost_machines(&self) -> bool {
-        !self.member.current().lost().is_empty()
-    }
-
-    /// Whether the cluster has evicted a machine, which may not have heard of that.
-    pub fn has_evicted_machines(&self) -> bool {
-        self.member.current().has_evicted_any()
-    }
-
-    /// Whether a known machine is silent, away or lost.
-    pub fn misses_machines(&self) -> bool {
-        let (heard, known) = self.count_machines();
-        heard < known
-    }
-
-    /// Whether half of the machines or more may be a cluster of their own. This member may have a
-    /// quorum all the same, because silent machines lose their votes, and lost ones have none.
-    pub fn may_be_minority(&self) -> bool {
-        if self.has_lost_machines() {
-            let (heard, known) = self.count_machines();
-            return 2 * heard <= known;
-        }
-        let state = self.member.current();
-        let long = Duration::from_secs(crate::limits::CLUSTER_VOTER_SILENCE_SECONDS);
-        let is_silent =
-            |id| id != self.member.id() && self.member.silence(id).is_some_and(|time| time >= long);
-        let present = state.members().iter().filter(|(id, _)| !is_silent(**id));
-        let present = BTreeSet::from_iter(present.map(|(_, member)| member.machine));
-        let all = BTreeSet::from_iter(state.members().values().map(|member| member.machine));
-        2 * present.len() <= all.len()
-    }
-
-    /// Returns the number of machines that this member hears, and the number of all.
-    fn count_machines(&self) -> (usize, usize) {
-        let state = self.member.current();
-        let live = self.member.live_reports().into_keys();
-        let heard = live.filter_map(|id| Some(state.members().get(&id)?.machine));
-        let heard = BTreeSet::from_iter(heard.chain([self.member.machine()]));
-        let lost = state.lost().iter().map(|lost| lost.machine);
-        (heard.len(), BTreeSet::from_iter(state.known().chain(lost)).len())
     }
 
     /// Report the ports of this member's configured services.
@@ -370,6 +319,7 @@ impl Node {
             () = self.hold_permit() => End::Failed,
             () = self.watch_renewals() => End::Failed,
             () = self.wait_for_isolation() => End::Alone,
+            () = self.wait_for_eviction() => End::Removed,
             () = crate::ticks::wall_clock_jump() => End::Resumed,
         };
         self.lease.send_modify(HeldLease::lost);
@@ -394,6 +344,13 @@ impl Node {
             if now.saturating_sub(*since.get_or_insert(now)) >= self.waits.island {
                 return;
             }
+        }
+    }
+
+    /// Returns when this machine hears of its eviction, which another cluster may have made.
+    async fn wait_for_eviction(&self) {
+        while !self.member.is_evicted(self.member.machine()) {
+            tokio::time::sleep(crate::ticks::until_next(POLL)).await;
         }
     }
 
@@ -424,7 +381,7 @@ impl Node {
         }
     }
 
-    /// Renew the publish permit three times per lease, while this member holds it.
+    /// Renew the publish permit three times per shortest lease, while this member holds it.
     async fn hold_permit(&self) {
         let mut state = self.member.state();
         let holder = |current: &State| current.publisher().map(|lease| (lease.token, lease.holder));
@@ -494,7 +451,7 @@ impl Node {
             tracing::info!("this node publishes from now on");
         }
         // After a slow answer, the next renewal still gets a third of the lease.
-        let third = self.times.lease / 3;
+        let third = Pace::LAN.lease() / 3;
         (asked_at + 2 * third).saturating_sub(now).min(third)
     }
 

@@ -19,7 +19,9 @@ use self::key_request::KeyRequest;
 use self::shared_points::SharingOnWire;
 use self::vault::VaultCall;
 use crate::command::{MemberId, Name32, Outcome, Written};
+use crate::evictions::Evictions;
 use crate::link::ClusterId;
+use crate::pace::Pace;
 use crate::protections::Protections;
 use crate::raft::Peer;
 use crate::raft::wire::RaftRequest;
@@ -49,6 +51,9 @@ pub struct Report {
     /// are ready. Roulette draws the members whose introduction points the descriptors list.
     #[serde(rename = "puts_off")]
     pub(crate) is_draw_postponed: bool,
+    /// The pace of the member's timeouts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) pace: Option<Pace>,
 }
 
 /// Why a member cannot publish.
@@ -169,6 +174,8 @@ pub(crate) enum Request {
     Serves(Vec<ServedOnWire>),
     /// Asks whether the receiver is a member or in rediscovery; answered with a [`MeetAnswer`].
     Meet,
+    /// Follows [`MeetAnswer::Stranger`]; answered with the [`Evictions`] of the sender.
+    Evictions,
     /// Admit the sender to the cluster; answered with a [`JoinAnswer`].
     Join(Arrival),
     /// The new member `id` now accepts links: replicate the Raft log to it, and let it vote.
@@ -200,7 +207,8 @@ pub(crate) enum Request {
 impl Request {
     /// Whether the request is addressed to one member of one cluster, rather than to the machine.
     pub(crate) fn is_for_a_member(&self) -> bool {
-        !matches!(self, Request::Join(_) | Request::Meet | Request::Moved(_) | Request::Vault(_))
+        use Request::{Evictions, Join, Meet, Moved, Vault};
+        !matches!(self, Join(_) | Meet | Evictions | Moved(_) | Vault(_))
     }
 }
 
@@ -253,6 +261,9 @@ pub(crate) struct Welcome {
     /// The current members. The new member accepts requests from no other machine.
     #[serde(rename = "told")]
     pub(crate) list: MemberList,
+    /// The evictions, with those that the new member's ticket has lifted.
+    #[serde(default, skip_serializing_if = "Evictions::is_empty")]
+    pub(crate) evictions: Evictions,
 }
 
 /// The answer to [`Request::Join`].
@@ -278,7 +289,8 @@ pub(crate) enum MeetAnswer {
         /// The log index of the last change of members or voters that the machine knows of.
         changed: u64,
     },
-    /// The machine is a member of the cluster with this ID. The asker needs a ticket to join it.
+    /// The asker needs a ticket. The ID is that of the cluster whose log has evicted the asker, or
+    /// else of no cluster.
     Stranger(ClusterId),
     /// The machine is a member, but cannot answer now: it has no leader or quorum, or its log is
     /// behind.

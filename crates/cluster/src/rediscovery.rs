@@ -23,6 +23,9 @@
 //! This restriction applies even if most machines are waiting. A machine gives up its vote when it
 //! stops, so the last running machine can be the only voter, and can run the old cluster alone.
 //!
+//! A founder may have missed admissions and evictions. No machine forgets them by joining it: the
+//! vaults' reports bring them to all machines, also during rediscovery.
+//!
 //! Machines that remember different voters may found two clusters. So members keep searching for
 //! another cluster (`find_better_cluster`), and the members of the smaller one join the larger.
 
@@ -90,7 +93,7 @@ impl MostWaiting {
         now: Duration,
     ) -> Duration {
         let all_wait = answers.iter().all(|(_, answer)| matches!(answer, MeetAnswer::Waits { .. }));
-        let is_majority = (answers.len() + 1) * 2 > known_and_lost(membership).count();
+        let is_majority = (answers.len() + 1) * 2 > membership.known().len();
         self.since = (all_wait && is_majority).then_some(self.since.unwrap_or(now));
         self.since.map_or(Duration::ZERO, |since| now.saturating_sub(since))
     }
@@ -117,27 +120,24 @@ enum Step {
 /// [`Rejection::Stranger`] if this machine was evicted and needs a ticket.
 pub(crate) async fn rediscover(
     host: &Host,
-    membership: &StoredMembership,
+    mut membership: StoredMembership,
     listener: &LinkListener,
     timeout: Duration,
 ) -> Result<Member, MemberError> {
     let refound_at = clock::boot_time() + timeout;
     let mut logged_refusal = None;
     let moves = MovedAddresses::default();
-    let me = host.identity.public();
-    let peers: Vec<&PeerEndpoint> =
-        membership.endpoints.iter().filter(|endpoint| endpoint.machine != me).collect();
+    let own_answer = MeetAnswer::Waits { cluster: membership.cluster, changed: membership.changed };
     loop {
         // Answer the other machines' polls only until this machine has decided on its step.
         let step = tokio::select! {
-            step = poll(host, membership, &peers, &moves, refound_at) => step,
-            never = answer_peers(host, membership, &moves, Arc::clone(listener)) => match never {},
+            step = poll(host, &mut membership, &moves, refound_at) => step,
+            never = answer_peers(host, own_answer, &moves, Arc::clone(listener)) => match never {},
         };
         match step {
             Step::Join(endpoint) => {
                 match Member::join(host.clone(), &[endpoint], Arc::clone(listener)).await {
                     Ok(member) => return Ok(member),
-                    Err(error @ MemberError::Refused(Rejection::Stranger)) => return Err(error),
                     Err(MemberError::NotLetIn(why)) if logged_refusal.as_ref() != Some(&why) => {
                         tracing::warn!("the cluster does not let this node in: {why}");
                         logged_refusal = Some(why);
@@ -153,11 +153,10 @@ pub(crate) async fn rediscover(
     }
 }
 
-/// Poll the other machines until there is a step to take.
+/// Poll the other machines until there is a step to take. Keeps `membership` up to date.
 async fn poll(
     host: &Host,
-    membership: &StoredMembership,
-    peers: &[&PeerEndpoint],
+    membership: &mut StoredMembership,
     moves: &MovedAddresses,
     refound_at: Duration,
 ) -> Step {
@@ -179,9 +178,15 @@ async fn poll(
     let mut most_waiting = MostWaiting::default();
     loop {
         tokio::time::sleep(POLL).await;
-        let answers = join_all(peers.iter().map(|peer| ask_machine(moves.endpoints(peer)))).await;
-        let answers: Vec<(&PeerEndpoint, MeetAnswer)> =
-            answers.iter().flatten().map(|(endpoint, answer)| (endpoint, *answer)).collect();
+        let peers = membership.endpoints.iter().filter(|endpoint| endpoint.machine != me);
+        let answers = join_all(peers.map(|peer| ask_machine(moves.endpoints(peer)))).await;
+        if let Ok(Some(current)) = host.membership.get() {
+            *membership = current;
+        }
+        let answers = answers.iter().flatten().map(|(endpoint, answer)| (endpoint, *answer));
+        let is_evicted =
+            |endpoint: &PeerEndpoint| membership.evictions.is_evicted(endpoint.machine);
+        let answers = Vec::from_iter(answers.filter(|(endpoint, _)| !is_evicted(endpoint)));
         let now = clock::boot_time();
         let waited = most_waiting.update(membership, &answers, now);
         let is_timed_out = now >= refound_at || waited >= host.pace.ms(CLUSTER_MOST_WAITING_MS);
@@ -199,6 +204,12 @@ fn decide(
     answers: &[(&PeerEndpoint, MeetAnswer)],
     is_timed_out: bool,
 ) -> Option<Step> {
+    // A member of this machine's last cluster knows no less than this machine.
+    let is_refused =
+        answers.iter().any(|(_, answer)| *answer == MeetAnswer::Stranger(membership.cluster));
+    if is_refused || membership.evictions.is_evicted(me) {
+        return Some(Step::StayOutside);
+    }
     let clusters = answers.iter().filter_map(|(endpoint, answer)| match answer {
         MeetAnswer::Member { cluster, members } => Some((*members, Reverse(*cluster), *endpoint)),
         _ => None,
@@ -207,18 +218,6 @@ fn decide(
     let best = clusters.max_by_key(|(members, cluster, _)| (*members, *cluster));
     if let Some((_, _, endpoint)) = best {
         return Some(Step::Join(endpoint.clone()));
-    }
-    // The answer `Stranger` means that this machine needs a ticket. One such answer from this
-    // machine's former cluster proves an eviction. Such answers from another cluster prove an
-    // eviction only if most of the former voters give them.
-    let refuses = |(endpoint, answer): &&(&PeerEndpoint, MeetAnswer)| {
-        matches!(answer, MeetAnswer::Stranger(_)) && membership.voters.contains(&endpoint.machine)
-    };
-    let other_voters = membership.voters.iter().filter(|voter| **voter != me).count();
-    let is_evicted =
-        answers.iter().any(|(_, answer)| *answer == MeetAnswer::Stranger(membership.cluster));
-    if is_evicted || answers.iter().filter(refuses).count() > other_voters / 2 {
-        return Some(Step::StayOutside);
     }
     let waiting = answers.iter().filter_map(|(endpoint, answer)| match answer {
         MeetAnswer::Waits { cluster, changed } if *cluster == membership.cluster => {
@@ -256,23 +255,17 @@ pub(crate) fn founding_without_absent(
     Founding {
         known: membership.known().into_iter().collect(),
         members_min: 0,
-        lost: known_and_lost(membership).filter(|entry| !is_waiting(entry)).collect(),
+        lost: named_machines(membership).filter(|entry| !is_waiting(entry)).collect(),
     }
 }
 
-/// Returns the machines that could form another cluster. These are all machines that may rejoin
-/// without a ticket, whether or not they were voters, and those lost at an earlier refounding.
-fn known_and_lost(membership: &StoredMembership) -> impl Iterator<Item = NamedMachine> {
-    let StoredMembership { names, lost, .. } = membership;
-    let machines = membership.known();
-    let lost_earlier =
-        lost.iter().filter(|entry| !machines.contains(&entry.machine)).cloned().collect::<Vec<_>>();
-    let known = machines.into_iter().map(|machine| {
-        let stored = names.iter().find(|entry| entry.machine == machine);
+/// Returns the machines that may rejoin without a ticket, whether or not they were voters.
+fn named_machines(membership: &StoredMembership) -> impl Iterator<Item = NamedMachine> {
+    membership.known().into_iter().map(|machine| {
+        let stored = membership.names.iter().find(|entry| entry.machine == machine);
         // A stored membership may lack the names.
         stored.cloned().unwrap_or_else(|| NamedMachine { machine, name: String::from(machine) })
-    });
-    known.chain(lost_earlier)
+    })
 }
 
 /// Polls the machines in `endpoints` that are not in the cluster of `member`. Returns once one of
@@ -307,57 +300,57 @@ fn is_better(answer: &MeetAnswer, (cluster, members): (ClusterId, u64)) -> bool 
     }
 }
 
-/// Answers the other machines' polls with [`MeetAnswer::Waits`], until the future is dropped.
+/// Answers the other machines' polls with `own_answer`, until the future is dropped.
 async fn answer_peers(
     host: &Host,
-    membership: &StoredMembership,
+    own_answer: MeetAnswer,
     moves: &MovedAddresses,
     listener: LinkListener,
 ) -> Infallible {
-    let known: BTreeSet<Name32> =
-        membership.endpoints.iter().map(|endpoint| endpoint.machine).collect();
-    let known = Arc::new(known);
-    let own_answer = MeetAnswer::Waits { cluster: membership.cluster, changed: membership.changed };
     let serve = |stream, slot| {
         let host = host.clone();
-        let known = Arc::clone(&known);
         let moves = moves.clone();
         async move {
             // The link counts against the limit of open links until this slot is dropped.
             let _slot: LinkSlot = slot;
-            answer_link(stream, &host, &known, &moves, own_answer).await
+            answer_link(stream, &host, &moves, own_answer).await
         }
     };
     // During rediscovery, no IP address counts as that of a member.
     accept_links(listener, |_| false, serve).await
 }
 
-/// Serves one incoming link from a `known` machine. Answers a poll with `own_answer`, or records a
-/// move, and then closes the link. Calls to the vault, which holds the keys, keep the link open.
+/// Serves one incoming link of another machine. Answers a poll or records a move, and then closes
+/// the link. Calls to the vault, which holds the keys, keep the link open.
 async fn answer_link(
     stream: PeerSocket,
     host: &Host,
-    known: &BTreeSet<Name32>,
     moves: &MovedAddresses,
     own_answer: MeetAnswer,
 ) -> Result<(), LinkError> {
     let mut link = Link::accept(stream, &host.identity).await?;
-    if !known.contains(&link.peer()) {
-        return Err(LinkError::Astray);
-    }
-    let bytes_max = frame_bytes_max(&*host.services, link.peer(), false);
+    let peer = link.peer();
+    let bytes_max = frame_bytes_max(&*host.services, peer, false);
     let mut timeout = POLL * 4;
     loop {
         let read = tokio::time::timeout(timeout, link.read(bytes_max)).await;
         let (route, request): (Route, Request) = read.unwrap_or(Err(LinkError::Silent))?;
         let reply_route = Route { from: route.to, to: route.from, ..route };
+        let caller = host.membership.read(|stored| Caller::by_key(stored, peer));
+        if access(&request, caller) == Access::Refused {
+            return Err(LinkError::not_connected());
+        }
         match request {
-            _ if access(&request, Caller::Known) == Access::Refused => {
-                return Err(LinkError::not_connected());
+            Request::Meet if caller == Caller::Evicted => {
+                return link.write(reply_route, &MeetAnswer::Stranger(ClusterId::default())).await;
             }
             Request::Meet => return link.write(reply_route, &own_answer).await,
+            Request::Evictions => {
+                let evictions = host.membership.read(|stored| stored.evictions.only(peer));
+                return link.write(reply_route, &evictions).await;
+            }
             Request::Moved(addresses) => {
-                moves.note(link.peer(), addresses);
+                moves.note(peer, addresses);
                 return link.write(reply_route, &()).await;
             }
             Request::Vault(call) => {

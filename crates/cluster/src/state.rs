@@ -162,23 +162,9 @@ impl State {
         &self.lost
     }
 
-    /// For each machine of [`Self::lost`], the argument that `cluster evict` takes: the machine's
-    /// name, or its identity if another machine has the same name.
-    pub fn lost_names(&self) -> Vec<String> {
-        let names = || {
-            let members = self.members.values().map(|member| &member.name);
-            members.chain(self.lost.iter().map(|lost| &lost.name))
-        };
-        let label = |lost: &NamedMachine| match names().filter(|name| **name == lost.name).count() {
-            1 => lost.name.clone(),
-            _ => String::from(lost.machine),
-        };
-        self.lost.iter().map(label).collect()
-    }
-
-    /// Whether any machine was evicted.
-    pub(crate) fn has_evicted_any(&self) -> bool {
-        !self.evicted.is_empty()
+    /// The machines that this log has evicted, each with the log index of its last eviction.
+    pub(crate) fn evicted(&self) -> impl Iterator<Item = (Name32, u64)> {
+        self.evicted.iter().copied()
     }
 
     /// Whether a machine was evicted after this log index.

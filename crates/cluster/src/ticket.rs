@@ -8,6 +8,7 @@
 //! A ticket lists the members' public keys and addresses. It contains no secret that opens the
 //! vault, where the services' keys are kept. It may carry settings for the new machine.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
 use base64::Engine as _;
@@ -15,6 +16,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Name32, UsedTicket};
+use crate::evictions::EvictionId;
 use crate::limits::{CLUSTER_TICKET_BYTES_MAX, CLUSTER_TICKET_SECONDS_MAX};
 use crate::link::{ClusterId, Identity, is_signed};
 use crate::state::State;
@@ -70,6 +72,13 @@ pub struct Ticket {
     /// this index cannot use the ticket.
     #[serde(default)]
     pub after: u64,
+    /// The evictions of `holder` that the signer had heard of. Without this list, the ticket lifts
+    /// those that the admitting member has heard of.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) lifts: Option<BTreeSet<EvictionId>>,
+    /// Locks and wipes up to this timestamp do not apply to the new machine.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) commands_ms: Option<u64>,
     /// The settings for the new machine, which this crate does not interpret.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub settings: Option<serde_json::Value>,
@@ -137,6 +146,8 @@ impl Ticket {
             endpoints,
             signer,
             after: last_log_index,
+            lifts: None,
+            commands_ms: None,
             settings: None,
         })
     }

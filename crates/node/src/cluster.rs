@@ -153,8 +153,7 @@ impl Cluster {
             ClusterVault::new(vault_host, keys.clone()).map_err(|error| error.to_string())?;
         let vault = Arc::new(vault);
         keys.connect_vaults(&vault);
-        let host =
-            Host { identity, arrival, pace, services: keys.clone(), wrong_frames: Arc::default() };
+        let host = Host::new(identity, arrival, pace, keys.clone(), state_dir);
         let membership = Membership::new(host, waits, state_dir.to_owned());
         Ok(Cluster(Some(Arc::new(LocalNode {
             membership,

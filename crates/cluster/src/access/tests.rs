@@ -50,7 +50,7 @@ struct Process {
 impl Process {
     /// A process in no cluster, and its listener.
     async fn new(key: u8, master: &MasterKey, is_open: bool, dir: TempDir) -> (Self, TcpListener) {
-        let (mut host, listener) = machine(key).await;
+        let (host, listener) = machine(key).await;
         let own = VaultHost {
             identity: host.identity.clone(),
             name: host.arrival.name.clone(),
@@ -58,7 +58,8 @@ impl Process {
             state_dir: dir.path().to_owned(),
         };
         let vault = TestVault::new(own, master, is_open);
-        host.services = vault.keys.clone();
+        let Host { identity, arrival, pace, .. } = host;
+        let host = Host::new(identity, arrival, pace, vault.keys.clone(), dir.path());
         (Process { key, host, vault, state_dir: dir, member: None }, listener)
     }
 
@@ -74,7 +75,7 @@ impl Process {
 
     /// Have the vault count these machines as its cluster.
     fn remember(&self, endpoints: Vec<PeerEndpoint>) {
-        membership(endpoints).store(self.state_dir.path()).expect("the directory is writable");
+        self.host.membership.set(Some(membership(endpoints)));
         self.vault.poll();
     }
 
@@ -85,6 +86,7 @@ impl Process {
         let request = match message {
             "Join" => return self.rejoins(receiver).await,
             "Meet" => Request::Meet,
+            "Evictions" => Request::Evictions,
             "Moved" => Request::Moved(here.addresses),
             "Lives" => Request::Lives,
             "Token" => Request::Token,
@@ -144,15 +146,7 @@ fn endpoint(host: &Host) -> PeerEndpoint {
 
 fn membership(endpoints: Vec<PeerEndpoint>) -> StoredMembership {
     let voters = endpoints.iter().map(|endpoint| endpoint.machine).collect();
-    StoredMembership {
-        cluster: [7; 16],
-        changed: 0,
-        endpoints,
-        known: Vec::new(),
-        voters,
-        names: Vec::new(),
-        lost: Vec::new(),
-    }
+    StoredMembership { cluster: [7; 16], endpoints, voters, ..StoredMembership::default() }
 }
 
 /// The rows of the manual's table: the messages, and for each sender whether they have an effect.
@@ -189,9 +183,7 @@ async fn cluster() -> (Process, [Process; 5]) {
     propose(&founder, &Command::Evict { member: id }).await;
     founder.state().wait_for(|state| state.has_removed(id)).await.expect("the log runs");
     // The receiver's vault has not polled since.
-    membership(founder.endpoints())
-        .store(receiver.state_dir.path())
-        .expect("the directory is writable");
+    receiver.host.membership.update(|stored| *stored = founder.membership(Some(stored)));
 
     let copied = directory();
     let grants = VaultRecord::path(member.state_dir.path());
@@ -280,9 +272,10 @@ fn a_copy_does_not_draw_a_node_in_rediscovery_away_from_the_original() {
             founders.push((host, member.expect("a founder needs no other")));
         }
         let stored = membership(vec![endpoint(&founders[0].0), endpoint(&waiting)]);
+        waiting.membership.set(Some(stored.clone()));
         let there = endpoint(&waiting);
         let (joined, ()) = tokio::join!(
-            rediscover(&waiting, &stored, &listener, LONGEST),
+            rediscover(&waiting, stored, &listener, LONGEST),
             founders[1].0.send_addresses(&there)
         );
         assert_eq!(joined.expect("the machine is known").cluster_id(), founders[0].1.cluster_id());

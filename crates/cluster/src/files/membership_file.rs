@@ -1,33 +1,50 @@
 //! Keeps the contents of `cluster.json` in memory, so that a change of the members takes effect
-//! even if the disk is full. `Membership` changes them, and the cluster's vault reads them.
+//! even if the disk is full. `Membership` follows the Raft log in them, and the cluster's vault
+//! merges them with those of the other machines.
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use rustbalance_types::repeats::Repeats;
 use rustbalance_types::sync::Mutex;
+use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
 use super::{FileError, StoredMembership};
 use crate::limits::VAULT_POLL_MS;
-use crate::protocol::vault::WriteState;
+
+/// Whether a change in memory has reached the disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum WriteState {
+    /// The change is on the disk.
+    Stored,
+    /// The write has not ended yet.
+    Pending,
+    /// The write has failed, and will be repeated.
+    Failed,
+}
+
+impl WriteState {
+    /// Returns the state of two changes together.
+    pub(crate) fn and(self, other: WriteState) -> WriteState {
+        if self == WriteState::Stored || other == WriteState::Failed { other } else { self }
+    }
+}
 
 /// This machine's membership, in memory and on the disk.
+#[derive(Debug)]
 pub(crate) struct MembershipFile {
     state_dir: PathBuf,
-    /// This process's last change. Without one, the file is read.
+    /// The contents that this process has last read or changed. Without them, the file is read.
     latest: Mutex<Option<MembershipChange>>,
     /// Held while the file is written.
     writing: Mutex<()>,
     /// Wakes [`Self::keep_writing`].
     changed: Notify,
-    /// Whether a member that hears a majority keeps the contents up to date.
-    is_current: AtomicBool,
 }
 
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 struct MembershipChange {
     /// `None` if the machine is in no cluster.
     membership: Option<StoredMembership>,
@@ -41,15 +58,18 @@ impl MembershipFile {
             latest: Mutex::default(),
             writing: Mutex::default(),
             changed: Notify::new(),
-            is_current: AtomicBool::new(false),
         })
     }
 
-    /// Returns to reading the file, which another process of this machine may have written. A
-    /// change that is not stored yet is kept.
+    /// Reads the file, which another process of this machine may have written. A change that is not
+    /// stored yet is kept.
     pub(crate) fn reread(&self) {
-        self.latest.lock().take_if(|change| change.write == WriteState::Stored);
-        self.set_current(false);
+        let mut latest = self.latest.lock();
+        if latest.as_ref().is_none_or(|change| change.write == WriteState::Stored) {
+            let membership = StoredMembership::load(&self.state_dir).ok().flatten();
+            let write = WriteState::Stored;
+            *latest = membership.is_some().then_some(MembershipChange { membership, write });
+        }
     }
 
     /// Returns the membership; `None` if the machine is in no cluster.
@@ -57,6 +77,27 @@ impl MembershipFile {
         match &*self.latest.lock() {
             Some(change) => Ok(change.membership.clone()),
             None => StoredMembership::load(&self.state_dir),
+        }
+    }
+
+    /// Returns a part of the membership, or its default if the machine is in no cluster.
+    pub(crate) fn read<T: Default>(&self, part: impl FnOnce(&StoredMembership) -> T) -> T {
+        let part = match &*self.latest.lock() {
+            Some(change) => change.membership.as_ref().map(part),
+            None => StoredMembership::load(&self.state_dir).ok().flatten().as_ref().map(part),
+        };
+        part.unwrap_or_default()
+    }
+
+    /// Applies `change`, if the machine is in a cluster, and removes the machines that it evicts.
+    /// Only the cluster's thread changes the membership.
+    pub(crate) fn update(&self, change: impl FnOnce(&mut StoredMembership)) {
+        let Ok(Some(before)) = self.get() else { return };
+        let mut after = before.clone();
+        change(&mut after);
+        after.remove_evicted();
+        if after != before {
+            self.set(Some(after));
         }
     }
 
@@ -111,14 +152,5 @@ impl MembershipFile {
 
     pub(crate) fn write_state(&self) -> WriteState {
         self.latest.lock().as_ref().map_or(WriteState::Stored, |change| change.write)
-    }
-
-    pub(crate) fn set_current(&self, is_current: bool) {
-        self.is_current.store(is_current, Ordering::Relaxed);
-    }
-
-    /// Whether the membership follows the Raft log, and so lacks no eviction.
-    pub(crate) fn is_current(&self) -> bool {
-        self.is_current.load(Ordering::Relaxed)
     }
 }

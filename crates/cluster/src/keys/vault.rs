@@ -30,6 +30,7 @@ mod credentials;
 mod exchange;
 mod grant_holders;
 mod grant_terms;
+mod locks;
 pub mod record;
 pub mod storage;
 #[cfg(test)]
@@ -375,6 +376,7 @@ impl ClusterVault {
                 let earlier = std::mem::replace(&mut state.record, record);
                 // A program may provide its key before this thread runs.
                 earlier.commands.unlocks.iter().for_each(|unlock| state.record.note_unlock(unlock));
+                state.record.note_lifted(earlier.lifted);
             }
             Err(error) => tracing::warn!("{error}"),
         }
@@ -382,6 +384,7 @@ impl ClusterVault {
         // lack the join time: assume 0, so that every lock and wipe applies.
         if self.membership.get().is_ok_and(|stored| stored.is_some()) {
             state.record.joined_ms.get_or_insert(0);
+            self.copy_evictions(&mut state.record);
         }
         if !follows_process {
             state.forget_reports();
@@ -390,6 +393,23 @@ impl ClusterVault {
         if was_opened {
             state.record.locked_ms = None;
         }
+    }
+
+    /// Migrates a record that was stored while `cluster.json` had no evictions. The timestamp
+    /// serves as the ID, because the nodes agree on it.
+    fn copy_evictions(&self, record: &mut VaultRecord) {
+        if std::mem::replace(&mut record.are_evictions_copied, true) {
+            return;
+        }
+        self.membership.update(|stored| {
+            let known = stored.known();
+            for (machine, at_ms) in &record.evicted {
+                stored.evictions.add(*machine, *at_ms);
+                if known.contains(machine) {
+                    stored.evictions.lift(*machine, [*at_ms].into());
+                }
+            }
+        });
     }
 
     /// Updates the peers and the record from the membership. Returns the other machines.
@@ -402,9 +422,12 @@ impl ClusterVault {
             state.forget_reports();
         }
         match self.membership.get() {
+            // `Membership` is about to remove the file.
+            Ok(Some(membership)) if membership.evictions.is_evicted(me) => {}
             Ok(Some(membership)) => {
                 let known = membership.known();
                 state.record.joined_ms.get_or_insert_with(clock::unix_ms);
+                state.record.are_evictions_copied = true;
                 if state.record.known != known {
                     let at_ms = state.timestamp();
                     state.record.set_known(known.clone(), at_ms);

@@ -124,16 +124,16 @@ impl Member {
             };
             match request {
                 Request::Join(arrival) => {
-                    let answer = self.answer_join(link.peer(), arrival).await;
-                    link.write(reply, &answer).await?;
+                    link.write(reply, &self.answer_join(peer, arrival).await).await?;
                 }
                 Request::Meet => {
-                    link.write(reply, &self.answer_meet(link.peer()).await).await?;
+                    link.write(reply, &self.answer_meet(peer, caller).await).await?;
                     if caller != Caller::Member {
                         // Close a non-member's link, to free its slot.
                         return Ok(());
                     }
                 }
+                Request::Evictions => return link.write(reply, &self.evictions_of(peer)).await,
                 // Ignore the new addresses: the peer sends them again when it joins.
                 Request::Moved(_) => return link.write(reply, &()).await,
                 Request::Vault(call) => {
@@ -144,7 +144,7 @@ impl Member {
                         let skew_ms = skew_ms(clock_ms, clock::unix_ms());
                         let at = clock::boot_time();
                         let received = ReceivedReport { at, report, skew_ms, clients, traffic };
-                        self.last_reports.lock().insert(route.from, received);
+                        self.note_report(route.from, received);
                     }
                     link.write(reply, &self.answer_report(route.from, last, is_granted)).await?;
                 }
@@ -235,17 +235,18 @@ impl Member {
     }
 
     /// Answers `Request::Meet`, by which a former member searches for its cluster.
-    async fn answer_meet(&self, machine: Name32) -> MeetAnswer {
-        // A member whose log is behind may not know every machine yet, so it reports no cluster.
-        if self.log.leader().await.is_none() || !self.has_quorum() || self.is_log_behind() {
-            return MeetAnswer::Nothing;
-        }
+    async fn answer_meet(&self, machine: Name32, caller: Caller) -> MeetAnswer {
+        let is_current =
+            self.log.leader().await.is_some() && self.has_quorum() && !self.is_log_behind();
         let state = self.log.current();
-        if state.is_known(machine) {
-            let members = state.members().len() as u64;
-            MeetAnswer::Member { cluster: self.cluster_id(), members }
+        if caller == Caller::Evicted {
+            let is_in_log = !state.is_known(machine) && state.was_evicted_after(machine, 0);
+            let cluster = (is_current && is_in_log).then(|| self.cluster_id());
+            MeetAnswer::Stranger(cluster.unwrap_or_default())
+        } else if is_current {
+            MeetAnswer::Member { cluster: self.cluster_id(), members: state.members().len() as u64 }
         } else {
-            MeetAnswer::Stranger(self.cluster_id())
+            MeetAnswer::Nothing
         }
     }
 
@@ -333,16 +334,18 @@ impl Member {
         let state = self.log.current();
         // Check the request here, so that an admission that would be refused stays out of the log.
         check_lengths(&name, &addresses)?;
-        let ticket = match ticket {
-            Some(text) => {
-                Some(Ticket::read(&text)?.check(cluster, &state, machine, clock::wall())?)
-            }
-            None if state.is_known(machine) => None,
-            None => return Err(Rejection::Stranger.into()),
+        let ticket = ticket.as_deref().map(Ticket::read).transpose()?;
+        let used = match &ticket {
+            Some(ticket) => Some(ticket.check(cluster, &state, machine, clock::wall())?),
+            None => self.in_place_of_ticket(&state, machine)?,
         };
         let replaces = state.members_on(machine);
         self.check_joiner(&state, &replaces, ticket.is_some(), &services).await?;
         self.check_move(&state, machine, &addresses).await?;
+        if let Some(ticket) = &ticket {
+            self.lift_evictions(machine, ticket).await?;
+        }
+        let ticket = used;
         let admit =
             Command::Admit { machine, name, addresses, weight, ticket, replaces: replaces.clone() };
         let begun = clock::boot_time();
@@ -368,7 +371,9 @@ impl Member {
         let mut state = self.state();
         let wait = tokio::time::timeout(REQUEST_TIMEOUT, state.wait_for(|new| new.last() >= id));
         let current = wait.await.ok().and_then(Result::ok).ok_or(MemberError::NoLeader)?;
-        Ok(Welcome { id, cluster, list: MemberList::of(&current) })
+        let list = MemberList::of(&current);
+        drop(current);
+        Ok(Welcome { id, cluster, list, evictions: self.evictions() })
     }
 
     /// Checks that a machine may join. `replaces` are its earlier member IDs, whose processes must

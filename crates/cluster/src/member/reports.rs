@@ -13,7 +13,7 @@ use rustbalance_types::clock;
 use tokio::sync::watch;
 
 use super::shared_points::OutgoingSharing;
-use super::{Member, REQUEST_TIMEOUT, RETRY_PAUSE, Serves};
+use super::{Member, REQUEST_TIMEOUT, RETRY_PAUSE, ReceivedReport, Serves};
 use crate::command::MemberId;
 use crate::limits::{
     CLUSTER_POINTS_SILENCE_MS, CLUSTER_REPORT_MS, CLUSTER_ROUND_TRIP_MS_MAX,
@@ -75,7 +75,7 @@ impl Member {
     ) -> bool {
         let mut state = self.log.state().clone();
         let Some(mut client) = self.client_for_member(id) else { return false };
-        let interval = self.pace.ms(CLUSTER_REPORT_MS);
+        let interval = Duration::from_millis(CLUSTER_REPORT_MS);
         let mut sent_services: Option<Serves> = None;
         let mut sent_sharing = BTreeMap::new();
         loop {
@@ -87,7 +87,7 @@ impl Member {
                 clients: self.clients.load(Ordering::Relaxed),
                 traffic: *self.traffic.lock(),
             };
-            let answer = client.ask(&request, interval).await;
+            let answer = client.ask(&request, self.pace.ms(CLUSTER_REPORT_MS)).await;
             self.note_request_result(id, answer.as_ref().err());
             let mut has_failed = answer.is_err();
             match answer {
@@ -173,11 +173,36 @@ impl Member {
         }
     }
 
-    /// Returns a sentence for the operator if member `id` runs a release that is too old, or if the
-    /// round trip to it is near the longest with which the cluster works.
+    /// Stores the report of member `id`. Warns at its first one if the two profiles differ.
+    pub(super) fn note_report(&self, id: MemberId, received: ReceivedReport) {
+        let is_first = self.last_reports.lock().insert(id, received).is_none();
+        if is_first
+            && let Some(warning) = self.profile_warning(id)
+            && let Some(member) = self.current().members().get(&id)
+        {
+            tracing::warn!("node {:?} differs: {warning}", member.name);
+        }
+    }
+
+    fn profile_warning(&self, id: MemberId) -> Option<String> {
+        let theirs = self.last_reports.lock().get(&id)?.report.pace?;
+        (theirs != self.pace).then(|| {
+            format!(
+                "it has profile = {:?}, and this node has {:?}: write the same on all nodes",
+                theirs.profile(),
+                self.pace.profile()
+            )
+        })
+    }
+
+    /// Returns a sentence for the operator if member `id` runs a release that is too old, if it has
+    /// another profile, or if the round trip to it is near the longest at which the cluster works.
     pub fn warning(&self, id: MemberId) -> Option<String> {
         if self.has_old_release(id) {
             return Some(OLD_RELEASE.to_owned());
+        }
+        if let Some(warning) = self.profile_warning(id) {
+            return Some(warning);
         }
         let round_trip = *self.round_trips.lock().get(&id)?.iter().min()?;
         let advice = if self.pace == Pace::LAN {

@@ -1,5 +1,6 @@
 //! Machines that join each other on loopback.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -29,17 +30,8 @@ pub(crate) async fn machine(number: u8) -> (Host, TcpListener) {
     let name = format!("node-{number}");
     let addresses = vec![address];
     let arrival = Arrival { ticket: None, name, addresses, weight: 1, services: Vec::new() };
-    let services = Arc::new(Shop);
-    (
-        Host {
-            identity: identity(number),
-            arrival,
-            pace: Pace::LAN,
-            wrong_frames: Arc::default(),
-            services,
-        },
-        listener,
-    )
+    let no_state = Path::new("/nonexistent");
+    (Host::new(identity(number), arrival, Pace::LAN, Arc::new(Shop), no_state), listener)
 }
 
 /// The only member of a new cluster.

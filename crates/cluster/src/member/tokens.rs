@@ -28,16 +28,14 @@ impl Member {
         let peer_key = link.peer();
         let is_for_us = route.cluster == self.cluster_id() && route.to == self.id();
         let has_member_key = self.has_member(|id, machine| (id, machine) == (route.from, peer_key));
-        if is_for_us && has_member_key {
+        if is_for_us && has_member_key && !self.is_evicted(peer_key) {
             match link.token() {
                 Some(token) if self.accepts_token(route.from, token) => return Caller::Member,
                 Some(_) => {}
                 None => self.warn_of_old_release(route.from),
             }
         }
-        let is_known = self.log.current().is_known(peer_key)
-            || self.has_member(|_, machine| machine == peer_key);
-        if is_known { Caller::Known } else { Caller::Unknown }
+        self.caller_by_key(peer_key)
     }
 
     /// Whether a link with the token `presented` may belong to member `id`. Until the member's

@@ -1,6 +1,9 @@
 //! Machines that found a cluster, lose each other and find each other again, on loopback.
 
+mod evictions;
+
 use std::net::TcpListener;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -39,17 +42,11 @@ struct Machine {
 }
 
 /// The machine with this number, as it comes to a cluster.
-fn host(number: u8, listener: &TcpListener) -> Host {
+fn host(number: u8, listener: &TcpListener, state_dir: &Path) -> Host {
     let address = listener.local_addr().expect("it is bound").to_string();
     let (name, addresses) = (format!("node-{number}"), vec![address]);
     let arrival = Arrival { ticket: None, name, addresses, weight: 1, services: Vec::new() };
-    Host {
-        identity: identity(number),
-        arrival,
-        pace: Pace::LAN,
-        wrong_frames: Arc::default(),
-        services: Arc::new(Shop),
-    }
+    Host::new(identity(number), arrival, Pace::LAN, Arc::new(Shop), state_dir)
 }
 
 /// A socket on loopback.
@@ -71,7 +68,7 @@ impl Machine {
 
     /// Start a process.
     fn start(&mut self) {
-        let host = host(self.number, &self.listener);
+        let host = host(self.number, &self.listener, self.state_dir.path());
         let island = Duration::from_secs(3);
         let waits = Waits { island, refound: self.refound, ..Waits::default() };
         let life = Arc::new(Membership::new(host, waits, self.state_dir.path().to_owned()));
@@ -403,7 +400,7 @@ fn a_copy_of_a_machine_is_not_let_in_while_the_machine_lives() {
         until("both are heard", || node.member().recent_reports(Duration::from_secs(1)).len() == 2)
             .await;
         let socket = listener();
-        let copy = host(2, &socket);
+        let copy = host(2, &socket, Path::new("/nonexistent"));
         let join = async |copy: Host| {
             let listener = duplicate(&socket).expect("there are descriptors");
             Member::join(copy, &node.member().endpoints(), listener).await

@@ -62,8 +62,9 @@ impl Node {
         reached.first().copied().filter(|_| can_elect && self.member.live_reports().is_empty())
     }
 
-    /// Remove a member after [`Waits::evict`] of silence. `silent` has the time at which this
-    /// leader first found each member silent, so that the leader's own pause does not count.
+    /// Remove a member after [`Waits::evict`] of silence, or at once if another cluster has evicted
+    /// its machine. `silent` has the time at which this leader first found each member silent, so
+    /// that the leader's own pause does not count.
     async fn remove_silent(&self, silent: &mut BTreeMap<MemberId, Duration>) {
         let now = clock::boot_time();
         let me = self.member.id();
@@ -74,8 +75,11 @@ impl Node {
         for id in missing {
             silent.entry(*id).or_insert(now);
         }
-        let is_overdue = |since: &Duration| now.saturating_sub(*since) >= self.waits.evict;
-        if let Some((id, _)) = silent.iter().find(|(_, since)| is_overdue(since)) {
+        let is_overdue = |(id, since): &(&MemberId, &Duration)| {
+            now.saturating_sub(**since) >= self.waits.evict
+                || self.member.is_evicted(state.members()[*id].machine)
+        };
+        if let Some((id, _)) = silent.iter().find(is_overdue) {
             // If this fails, the next call tries again.
             let _ = self.member.propose(&Command::Remove { member: *id }).await;
         }

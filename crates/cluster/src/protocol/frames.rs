@@ -334,8 +334,15 @@ fn requests_are_those_of_the_release() {
         let cannot_publish = Some(unable);
         let kept = kept.get(at).copied();
         let (flooded, is_adding_rounds, is_draw_postponed) = (at == 0, at == 1, at == 2);
-        let report =
-            Report { cannot_publish, signs: 2, flooded, is_adding_rounds, kept, is_draw_postponed };
+        let report = Report {
+            cannot_publish,
+            signs: 2,
+            flooded,
+            is_adding_rounds,
+            kept,
+            is_draw_postponed,
+            pace: None,
+        };
         let request =
             Request::Report { report, last: 13, clock_ms: 14, clients: 15, traffic: None };
         stored.check(&format!("request/report-{at}"), &request);
@@ -355,7 +362,15 @@ fn answers_are_those_of_the_release() {
     stored.check("answer/member", &ReportAnswer::Member);
     stored.check("answer/removed", &ReportAnswer::Removed);
     stored.check("answer/behind", &ReportAnswer::Behind(list()));
-    stored.check("answer/welcome", &JoinAnswer::Welcome(Welcome { id: 2, cluster, list: list() }));
+    stored.check(
+        "answer/welcome",
+        &JoinAnswer::Welcome(Welcome {
+            id: 2,
+            cluster,
+            list: list(),
+            evictions: Default::default(),
+        }),
+    );
     stored.check("answer/refused", &JoinAnswer::Refused(why()));
     stored.check("answer/stranger", &JoinAnswer::Stranger);
     stored.check("answer/later", &JoinAnswer::Later(why()));

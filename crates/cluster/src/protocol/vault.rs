@@ -3,7 +3,8 @@
 //!
 //! *Sealed* means encrypted, either in a file or to the public key in a request.
 //!
-//! All times are in milliseconds since the Unix epoch.
+//! All times are in milliseconds since the Unix epoch. After a wrong clock, the timestamps of
+//! events may be far ahead of the real time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -15,6 +16,8 @@ use rustbalance_vault::transfer::TransferPurpose;
 use serde::{Deserialize, Serialize};
 
 use crate::command::Name32;
+use crate::files::StoredMembership;
+pub use crate::files::WriteState;
 
 /// A call from one vault to another.
 #[derive(Serialize, Deserialize)]
@@ -65,6 +68,12 @@ pub(crate) struct VaultReport {
     pub(crate) known: BTreeSet<Name32>,
     /// The state of the node's disk.
     pub(crate) disk: DiskReport,
+    /// The node's `cluster.json`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) membership: Option<StoredMembership>,
+    /// The timestamps of the locks and wipes that unlocks have lifted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) lifted: Option<BTreeSet<u64>>,
 }
 
 /// The state of a node's disk.
@@ -85,24 +94,6 @@ pub enum StoredKeys {
     Sealed,
     /// One is not encrypted.
     Plain,
-}
-
-/// Whether a change in memory has reached the disk.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum WriteState {
-    /// The change is on the disk.
-    Stored,
-    /// The write has not ended yet.
-    Pending,
-    /// The write has failed, and will be repeated.
-    Failed,
-}
-
-impl WriteState {
-    /// Returns the state of two changes together.
-    pub(crate) fn and(self, other: WriteState) -> WriteState {
-        if self == WriteState::Stored || other == WriteState::Failed { other } else { self }
-    }
 }
 
 impl VaultReport {

@@ -37,10 +37,9 @@ pub(super) fn config(pace: Pace) -> Config {
         election_timeout_min: ms(CLUSTER_ELECTION_MS_MIN),
         election_timeout_max: ms(CLUSTER_ELECTION_MS_MAX),
         enable_pre_vote: Some(true),
-        // A leader that loses its majority commits nothing, but goes on sending heartbeats, and
-        // resumes when the majority is back. Otherwise each pause of a machine would cause an
-        // election.
-        quorum_loss_probe_interval: None,
+        // A leader that has lost its majority pauses its heartbeats. Otherwise the members that it
+        // still reaches would vote for no other. This is the shortest pause that openraft accepts.
+        quorum_loss_probe_interval: Some(2 * ms(CLUSTER_ELECTION_MS_MAX)),
         // A snapshot is sent on a separate link, and may be several megabytes long.
         install_snapshot_timeout: ms(CLUSTER_SNAPSHOT_MS_MAX),
         max_payload_entries: CLUSTER_ENTRIES_MAX,

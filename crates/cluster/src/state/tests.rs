@@ -150,28 +150,6 @@ fn a_cluster_that_is_founded_anew_waits_for_the_machines_of_the_old_one() {
     }
     assert_eq!(apply(&mut state, 2, &anew), Outcome::Admitted(2));
     assert_eq!(state.lost().iter().map(|one| one.machine).collect::<Vec<_>>(), [name(2)]);
-    assert_eq!(state.lost_names(), ["2"]);
-}
-
-#[test]
-fn of_two_lost_machines_with_one_name_the_identities_are_told() {
-    let mut state = State::default();
-    let away = |(machine, called): (u8, &str)| NamedMachine {
-        machine: name(machine),
-        name: called.into(),
-    };
-    let found = Command::Found {
-        machine: name(1),
-        name: "one".to_owned(),
-        addresses: Vec::new(),
-        weight: 1,
-        known: Vec::new(),
-        members_min: 0,
-        lost: [(2, "two"), (3, "other"), (4, "two")].map(away).into(),
-    };
-    assert_eq!(apply(&mut state, 1, &found), Outcome::Admitted(0));
-    let [first, second] = [2, 4].map(|one| String::from(name(one)));
-    assert_eq!(state.lost_names(), [first, "other".to_owned(), second]);
 }
 
 #[test]

@@ -185,8 +185,9 @@ impl LocalNode {
             member.publishes = lease.is_some_and(|lease| lease.holder == member.member);
         }
         status.hydra = self.hydra_status(node, &status.members);
-        status.lost = state.lost_names();
-        status.away = self.membership.away(&state);
+        let absent = self.membership.absent_names(member);
+        status.lost = absent.lost;
+        status.away = absent.away;
         status.published = self.published_revisions(&state);
         status.unserved = self.unserved(node, &state);
     }

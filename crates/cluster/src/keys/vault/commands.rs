@@ -7,7 +7,7 @@
 //! * A node obeys a lock only if the sender answers at the address under which the cluster has
 //!   admitted the sender. If the sender has a grant, that grant must name the same address.
 //! * A wipe cannot be undone, so its sender must also have a grant for every service's master key.
-//! * An unlock must be signed by the master key.
+//! * An unlock must be signed by the master key, and lifts only the locks that it has heard of.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -110,7 +110,7 @@ impl ClusterVault {
     /// this node's grants, because otherwise the other nodes would send it the keys again.
     pub fn note_lock(&self, is_wipe: bool) {
         let mut state = self.state();
-        let at_ms = state.timestamp();
+        let at_ms = state.lock_timestamp();
         if is_wipe {
             // Recording an eviction voids the grants. The node stays in the cluster.
             state.record.evict(self.me(), at_ms);
@@ -133,16 +133,30 @@ impl ClusterVault {
         self.state().peers.values().filter(may_have).map(|peer| peer.name.clone()).collect()
     }
 
+    /// Returns the timestamp up to which commands do not apply to a machine that joins now.
+    pub(crate) fn commands_ms(&self) -> u64 {
+        let record = &self.state().record;
+        let others = record.commands.last_unlock_ms().into_iter().chain(record.joined_ms);
+        record.commands.locks_ms().chain(others).max().unwrap_or(0)
+    }
+
+    /// Records that this node has joined with a ticket that states [`Self::commands_ms`].
+    pub(crate) fn note_joined(&self, commands_ms: u64) {
+        self.state().record.joined_ms = Some(commands_ms);
+        self.poll_again.notify_one();
+    }
+
     /// Returns when a command last locked this node, or `None` if it was unlocked since.
     pub fn locked_ms(&self) -> Option<u64> {
         self.state().record.locked_ms
     }
 
-    /// Records that the operator has unlocked this node, which lifts the locks of all nodes.
-    /// Returns whether that opens another node, which takes the master key.
+    /// Records that the operator has unlocked this node, which lifts the locks that it has heard
+    /// of, on all nodes. Returns whether that opens another node, which takes the master key.
     pub fn note_unlock(&self) -> bool {
         let services = self.keys.local_services();
         let mut state = self.state();
+        state.lift_known_locks();
         state.record.locked_ms = None;
         let at_ms = state.timestamp();
         for master in services.iter().filter_map(LocalService::master) {
@@ -188,7 +202,11 @@ impl ClusterVault {
 
     /// Locks or wipes this node's keys. Records the command only if that succeeds, so this node's
     /// reports never pass on a command that it has not carried out.
-    async fn obey(self: &Arc<Self>, command: LockOrWipe, at_ms: u64) -> Result<(), NotGiven> {
+    pub(super) async fn obey(
+        self: &Arc<Self>,
+        command: LockOrWipe,
+        at_ms: u64,
+    ) -> Result<(), NotGiven> {
         let locked_before = self.locked_ms();
         self.state().note_locked(at_ms);
         let vault = Arc::clone(self);
@@ -239,12 +257,15 @@ impl ClusterVault {
                            this on such a node, or `rustbalance vault wipe` on each";
                 return Err(NotGiven(why.to_owned()));
             }
-            state.timestamp()
+            state.lock_timestamp()
         };
         self.obey(command, at_ms).await?;
         // A node has obeyed if it reports both this command and a lock that is at least as new.
         let has_obeyed = |report: &VaultReport| {
-            report.commands.last_ms(command) >= Some(at_ms) && report.locked_ms >= Some(at_ms)
+            let is_unlocked = report.commands.last_unlock_ms() >= report.locked_ms;
+            report.commands.last_ms(command) >= Some(at_ms)
+                && report.locked_ms >= Some(at_ms)
+                && !is_unlocked
         };
         let mut results = CommandResults::default();
         for outcome in self.outcomes(has_obeyed).await {

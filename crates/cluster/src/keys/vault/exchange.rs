@@ -60,6 +60,7 @@ impl ClusterVault {
         let services = self.keys.local_services();
         let is_strict = self.keys.is_strict();
         let me = self.me();
+        let membership = self.membership.get().ok().flatten();
         let state = self.state();
         let write = state.write_state().and(self.membership.write_state());
         let record = &state.record;
@@ -90,6 +91,8 @@ impl ClusterVault {
             held: services.iter().map(held).collect(),
             known: record.known.clone(),
             disk: DiskReport { keys: StoredKeys::None, write },
+            membership,
+            lifted: Some(record.lifted.clone()),
         };
         drop(state);
         // Ask last, so that the answer covers every command that the report shows.
@@ -216,8 +219,7 @@ impl ClusterVault {
     }
 
     /// Processes the report with which a machine has answered our call to `answered_at`. Ignores
-    /// the report's commands and authorized clients if the machine may have been evicted, or if its
-    /// grant names another address.
+    /// the report's commands and authorized clients if the machine's grant names another address.
     pub(super) async fn process_report(
         self: &Arc<Self>,
         machine: Name32,
@@ -225,9 +227,12 @@ impl ClusterVault {
         answered_at: SocketAddr,
     ) {
         let services = self.keys.local_services();
+        if let Some(theirs) = &report.membership {
+            self.membership.update(|stored| stored.merge(theirs));
+        }
         let is_new = self.state().note_report(machine, report, &services);
-        // Without a majority, this node hears of an eviction only through the reports.
-        if !self.membership.is_current() && self.state().record.is_evicted(machine) {
+        // Only now is it known whether this node has heard all machines.
+        if !self.reload_membership().contains(&machine) {
             tracing::debug!("ignoring the clients and locks of an evicted node");
         } else if !self.state().has_moved(machine, answered_at, &services) {
             self.apply_changes(machine, report, answered_at, services).await;
@@ -428,7 +433,8 @@ impl VaultState {
     ) {
         let is_served = |onion: &str| services.iter().any(|service| service.onion == onion);
         for grant in grants.filter(|grant| is_served(&grant.onion)) {
-            if self.record.known.contains(&Name32(grant.statement.machine)) {
+            let NodeGrant { machine, at_ms, .. } = grant.statement;
+            if self.record.known.contains(&Name32(machine)) && is_plausible(at_ms) {
                 self.record.note_grant(grant);
             }
         }
@@ -495,24 +501,27 @@ impl VaultState {
                 record.evict(*evicted, *at_ms);
             }
         }
+        let unlocked_ms = record.commands.last_unlock_ms();
         for service in services {
-            let mut unlocks = report.commands.unlocks.iter();
+            let unlocks = report.commands.unlocks.iter();
+            let mut unlocks = unlocks.filter(|unlock| is_plausible(unlock.statement.at_ms));
             if let Some(unlock) = unlocks.find(|unlock| unlock.onion == service.onion) {
                 record.note_unlock(unlock);
             }
         }
+        record.keep_unlifted_locks(unlocked_ms, report.lifted.as_ref());
         record.note_strict(machine, report.is_strict);
         // `logged` is the time of the machine's last hand-over that this node has logged.
         let logged = record.logged.entry(machine).or_default();
         for (at_ms, to) in report.hand_overs.iter().take(VAULT_HAND_OVERS_MAX) {
             if *at_ms > *logged && is_plausible(*at_ms) {
                 *logged = *at_ms;
-                let at = rfc3339(SystemTime::UNIX_EPOCH + Duration::from_millis(*at_ms));
+                let since_epoch = Duration::from_millis(clock::unix_ms().min(*at_ms));
+                let at = rfc3339(SystemTime::UNIX_EPOCH + since_epoch);
                 let to: String = to.chars().take(CLUSTER_TEXT_BYTES_MAX).collect();
                 tracing::info!("node {name:?} has handed keys over to node {to:?} at {at}");
             }
         }
-        self.update_is_informed();
         true
     }
 

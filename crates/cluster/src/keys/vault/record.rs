@@ -8,7 +8,8 @@
 //! * A *command* is the operator's `vault lock`, `vault wipe` or `vault unlock`.
 //!
 //! Times are milliseconds since the Unix epoch. A node dates a new event by its clock, but always
-//! later than every event that it already knows.
+//! later than every event that it already knows. After a clock was fast, the timestamps merely
+//! count until the real time has caught up.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -29,7 +30,7 @@ use crate::protocol::vault::{Commands, KeysRefusal};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct VaultRecord {
-    /// When this node joined its cluster. Earlier commands do not apply to this node.
+    /// The last timestamp before this node's join. Earlier commands do not apply to this node.
     pub(super) joined_ms: Option<u64>,
     /// The machines of the cluster, including this machine.
     pub(super) known: BTreeSet<Name32>,
@@ -51,6 +52,11 @@ pub struct VaultRecord {
     pub(super) commands: Commands,
     /// When a command last locked this node.
     pub(super) locked_ms: Option<u64>,
+    /// The timestamps of the locks and wipes that unlocks have lifted.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) lifted: BTreeSet<u64>,
+    /// Whether `cluster.json` has got the evictions that only this file had before.
+    pub(super) are_evictions_copied: bool,
     /// Machines report their hand-overs of keys, and this node logs each hand-over once. For each
     /// machine, this is the time of the last hand-over that was logged.
     pub(super) logged: BTreeMap<Name32, u64>,
@@ -120,12 +126,6 @@ impl VaultRecord {
     pub(super) fn is_void(&self, grant: &NodeGrant) -> bool {
         let evicted_ms = self.evicted.get(&Name32(grant.machine)).copied();
         evicted_ms.max(self.forgotten_ms).is_some_and(|void_until_ms| grant.at_ms <= void_until_ms)
-    }
-
-    /// Whether a machine was evicted, and has got no grant since.
-    pub(super) fn is_evicted(&self, machine: Name32) -> bool {
-        let mut grants = self.grants.iter().filter(|grant| grant.statement.machine == machine.0);
-        self.evicted.contains_key(&machine) && grants.all(|grant| self.is_void(&grant.statement))
     }
 
     /// Stores a grant, if it is authentic and newer than the stored grant.

@@ -92,6 +92,14 @@ impl ClusterVault {
         unconfirmed(self.outcomes(has_evicted).await)
     }
 
+    /// Waits until the other nodes have heard that a ticket has lifted the evictions of `machine`.
+    pub(crate) async fn confirm_readmission(&self, machine: Name32) {
+        let has_heard = |report: &VaultReport| {
+            report.membership.as_ref().is_none_or(|stored| !stored.evictions.is_evicted(machine))
+        };
+        self.outcomes(has_heard).await;
+    }
+
     /// Voids this node's grants, and waits until the other nodes have stored that. Call it before
     /// this node leaves, because afterwards they no longer answer it.
     pub async fn give_up_grants(&self) -> Unconfirmed {

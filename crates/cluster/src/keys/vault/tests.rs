@@ -1,6 +1,8 @@
 //! Nodes that hand credentials on. The tests carry the reports and keys between real vaults, so
 //! they need no socket.
 
+mod partitions;
+
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -159,13 +161,8 @@ impl TestNode {
             addresses: vec![address(number).to_string()],
         };
         let membership = StoredMembership {
-            cluster: [7; 16],
-            changed: 0,
             endpoints: (1..=3).map(endpoint).collect(),
-            known: Vec::new(),
-            voters: Vec::new(),
-            names: Vec::new(),
-            lost: Vec::new(),
+            ..StoredMembership::default()
         };
         membership.store(state_dir.path()).expect("the directory is writable");
         let grant = NodeGrant {
@@ -219,6 +216,7 @@ impl TestNode {
     fn answer(&self, other: &TestNode, report: &VaultReport) {
         let services = self.keys.local_services();
         self.vault.state().note_report(other.me(), report, &services);
+        self.vault.reload_membership();
         if let Some(sent) = self.vault.build_hand_over(other.me(), report) {
             other.vault.install_keys(self.me(), &sent);
         }
@@ -417,22 +415,6 @@ fn the_report_of_a_node_that_could_store_a_programs_keys_is_not_read() {
     serde_json::from_value::<VaultReport>(report.clone()).expect("the report is whole");
     report["request"].as_object_mut().expect("the node asks").remove("obeys_memory_only");
     serde_json::from_value::<VaultReport>(report.clone()).expect_err("a field is missing");
-}
-
-#[tokio::test]
-async fn a_node_whose_file_lacks_an_eviction_does_not_obey_the_evicted_node() {
-    for is_evicted in [false, true] {
-        let [informed, stale, sender] = cluster(&MasterKey::generate());
-        let vault = Arc::new(stale.vault);
-        if is_evicted {
-            informed.vault.note_evicted(sender.me());
-        }
-        vault.process_report(informed.me(), &informed.vault.report(vault.me()), address(1)).await;
-        let mut report = sender.vault.report(vault.me());
-        report.commands.lock = Some(vault.state().timestamp());
-        vault.process_report(sender.me(), &report, address(3)).await;
-        assert_eq!(vault.locked_ms().is_none(), is_evicted);
-    }
 }
 
 #[test]
