@@ -164,6 +164,7 @@ pub(crate) mod tests {
             lacks_points: false,
             pow_effort: None,
             standing: Default::default(),
+            doubts_backends: false,
             points: vec!["a point".to_owned()],
         }
     }

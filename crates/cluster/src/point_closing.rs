@@ -13,7 +13,7 @@
 //!
 //! An owner that has reported for 10 s that it reaches no relay is absent too, and its own word
 //! replaces the majority. A side whose own descriptor the HSDirs have needs no majority either: its
-//! partition probe has *confirmed* the absence.
+//! partition probe has *confirmed* the absence. A side that may be unable to serve closes nothing.
 
 pub mod store;
 #[cfg(test)]
@@ -56,6 +56,8 @@ impl PartialEq for SharedPoint {
 pub enum ClosingRole {
     /// The service's keys are locked: the member keeps no points, and only reports absences.
     Locked,
+    /// The member keeps the points, but no member that it hears is sure to serve.
+    Unable,
     /// The member keeps the points, but is not published or cannot reach Tor.
     Unpublished,
     /// The member offers to close points.
@@ -285,6 +287,7 @@ impl OwnerRecord {
                 !self.points.iter().any(|point| view.accepted.contains(&point.id));
         }
         let is_agreed = 2 * votes > machines || self.offline_since.is_some();
+        absence.is_confirmed &= view.role != ClosingRole::Unable;
         absence.is_closing = absence.is_confirmed || (is_first && absence.is_replaced && is_agreed);
     }
 

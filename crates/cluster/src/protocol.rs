@@ -108,6 +108,10 @@ pub struct Served {
     /// Whether the member's backends time out or stay silent.
     #[serde(default, skip_serializing_if = "BackendStanding::answers")]
     pub standing: BackendStanding,
+    /// Whether the member may have lost its backends together with a member that has just fallen
+    /// silent.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub doubts_backends: bool,
     /// The instances' introduction points, encoded as text. Only the publisher parses them.
     pub points: Vec<String>,
 }

@@ -43,6 +43,7 @@ use rustbalance_types::sync::Mutex;
 use tokio::runtime::Builder;
 use tokio::sync::watch;
 
+use self::disturbance::{Disturbance, count_sound_nodes};
 use self::fence::NodeFence;
 use self::local_node::{LocalNode, POLL};
 use self::peers::PeerNodes;
@@ -58,6 +59,7 @@ use crate::traffic::listeners::Listeners;
 
 mod commands;
 mod differences;
+mod disturbance;
 mod fence;
 mod hand_over;
 mod local_node;
@@ -418,6 +420,7 @@ impl LocalNode {
         let mut peers = PeerNodes::new();
         let mut grace = self.grace.clone();
         let mut last_logged = None;
+        let mut disturbance = Disturbance::default();
         loop {
             // Clients may know the points that this process or an earlier one has published. Such
             // points stay open for a grace period after the node ceases to be selected. Check at
@@ -431,6 +434,8 @@ impl LocalNode {
             self.set_permit(service);
             let is_cut_off = |node: &Arc<Node>| !node.has_quorum() || node.may_be_minority();
             service.peer_state.note_cut_off(node.as_ref().is_some_and(is_cut_off));
+            let sound_nodes = node.as_ref().map_or(0, |node| count_sound_nodes(node, service));
+            service.peer_state.note_disturbed(disturbance.poll(sound_nodes, clock::now()));
             // `follow_peers` reads the replicated state too, and tells the service which nodes are
             // selected. Read `state` first, so that the service's view is never older than `state`.
             let state = node.as_ref().map(|node| node.member().current());

@@ -317,6 +317,20 @@ pub(crate) const CLUSTER_RENEWAL_PERIODS: u32 = 20;
 /// does not publish cannot notice that its disk has room again.
 pub(crate) const CLUSTER_DISK_SECONDS: u64 = 600;
 
+/// For this long after a member has fallen silent, a node needs a passed health check to count as
+/// able to serve. By then the default checks have marked a lost backend as down.
+#[cfg(feature = "cluster")]
+pub(crate) const CLUSTER_DOUBT_SECONDS: u64 = 30;
+
+/// A check that has passed this soon after a member's last report may have preceded the failure.
+#[cfg(feature = "cluster")]
+pub(crate) const CLUSTER_DOUBT_MARGIN_MS: u64 = 1000;
+
+/// A cluster that has evicted a machine watches the HSDirs for this long after a disturbance. That
+/// covers the machine's longest pause between two take-overs, its visits and its uploads.
+#[cfg(feature = "cluster")]
+pub(crate) const CLUSTER_DISTURBANCE_SECONDS: u64 = 900;
+
 /// How long the command `cluster swap`, which replaces a published node with a standby node, waits
 /// for new descriptors. The publisher may have to wait for its next round of uploads.
 pub(crate) const CLUSTER_SWAP_SECONDS_MAX: u64 = 50;

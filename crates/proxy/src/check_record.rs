@@ -14,6 +14,8 @@
 //! A check that has timed out is *overdue*, and still waits for its answer. That answer tells a
 //! slow backend from one that hangs, and from one that is slow to send a wrong status.
 
+use std::time::Instant;
+
 use crate::config::CheckConfig;
 
 /// What the checks have found.
@@ -52,6 +54,8 @@ pub(crate) struct CheckRecord {
     pub(crate) verdict: CheckVerdict,
     /// "ok", or the last check's error.
     pub(crate) last_result: Option<String>,
+    /// When a check last got the right answer, in time or late.
+    pub(crate) passed_at: Option<Instant>,
     passed_in_a_row: u32,
     failed_in_a_row: u32,
     broken_in_a_row: u32,

@@ -25,8 +25,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use rand::RngExt as _;
-use rustbalance_types::circuit_number;
 use rustbalance_types::sync::Mutex;
+use rustbalance_types::{circuit_number, clock};
 
 use crate::activity::now_ms;
 use crate::check_record::{CheckRecord, CheckVerdict};
@@ -280,6 +280,11 @@ impl Endpoint {
     /// Returns the last check's result, "ok" or the error; `None` without a check.
     pub(crate) fn last_check(&self) -> Option<String> {
         self.checks.lock().last_result.clone()
+    }
+
+    /// Whether a check has passed within the last `span`.
+    pub(crate) fn has_passed_within(&self, span: Duration) -> bool {
+        self.checks.lock().passed_at.is_some_and(|at| clock::since(at) <= span)
     }
 
     /// Changes the record of the checks.

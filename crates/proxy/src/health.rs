@@ -286,7 +286,12 @@ impl WatchedEndpoint<'_> {
     fn record(&self, result: &Result<(), CheckError>, update: impl FnOnce(&mut CheckRecord)) {
         let before = self.endpoint.verdict();
         let was_down = before.is_down();
-        self.endpoint.update_checks(update);
+        self.endpoint.update_checks(|checks| {
+            update(checks);
+            if result.is_ok() {
+                checks.passed_at = Some(clock::now());
+            }
+        });
         let is_down = self.endpoint.verdict().is_down();
         let shared = &self.entry.backend;
         shared.note_state();

@@ -440,6 +440,12 @@ impl ServiceProxy {
         self.ports().iter().map(|port| (port.config.virtual_first, port.state())).collect()
     }
 
+    /// Whether each backend is down, or has passed no health check for `span` although one was due.
+    pub fn are_backends_in_doubt(&self, span: Duration) -> bool {
+        let ports = self.ports();
+        !ports.is_empty() && ports.iter().all(|port| port.is_in_doubt(span))
+    }
+
     /// Returns the status of every backend.
     pub fn status(&self) -> Vec<BackendStatus> {
         self.ports().iter().flat_map(Port::status).collect()

@@ -16,6 +16,7 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use rustbalance_status::BackendStatus;
 use rustbalance_types::circuit_number;
@@ -307,6 +308,20 @@ impl Port {
             .map(|entry| entry.backend.port_state(entry.check_rule))
             .min()
             .unwrap_or(BackendAvailability::Open)
+    }
+
+    /// Whether each backend is down, or has passed no check for `span` although one was due.
+    pub(crate) fn is_in_doubt(&self, span: Duration) -> bool {
+        // The pause between two checks varies, and the check itself takes time.
+        let longest_gap = self.config.check.as_ref().map(|check| check.interval * 5 / 4);
+        let span = span.max(longest_gap.unwrap_or_default());
+        let is_sound = |entry: &PortBackend| {
+            entry.backend.port_state(entry.check_rule) != BackendAvailability::Closed
+                && (entry.check_rule == CheckRule::None
+                    || entry.backend.endpoints().iter().any(|end| end.has_passed_within(span)))
+        };
+        let mut normal = self.backends.iter().filter(|entry| entry.config.lane == Verdict::Normal);
+        !self.backends.is_empty() && !normal.any(is_sound)
     }
 
     pub(crate) fn status(&self) -> impl Iterator<Item = BackendStatus> + '_ {

@@ -208,7 +208,9 @@ fn the_drawn_node_is_cut_off_together_with_the_only_web_server() {
     let standbys = cluster.standbys();
     let mut matches = between_ports(nodes, &between(&[drawn, &standbys]));
     matches.extend(cluster.packets_to_backend(&standbys));
-    cluster.recovers_from(|| drop_packets(&matches));
+    let lost = cluster.recovers_from(|| drop_packets(&matches));
+    let has_closed = |node: &usize| nodes[*node].service.log().contains("points of absent node");
+    assert!(lost == 0 && !standbys.iter().any(has_closed), "{}", cluster.logs());
 }
 
 #[test]

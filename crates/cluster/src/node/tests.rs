@@ -297,6 +297,7 @@ fn every_member_sees_that_a_flooded_one_was_replaced_and_why_another_one_is_not(
             lacks_points: false,
             pow_effort: None,
             standing: Default::default(),
+            doubts_backends: false,
             accepted: None,
             points: vec!["a point".to_owned()],
         };

@@ -243,6 +243,20 @@ fn a_lone_machine_keeps_the_points_and_closes_them_only_once_its_visits_confirm_
 }
 
 #[test]
+fn a_side_that_becomes_unable_stops_closing_and_needs_a_new_confirmation() {
+    let mut survivors = Survivors::new(1);
+    survivors.run(10);
+    survivors.all[0].closing.confirm_absences();
+    assert_eq!(survivors.run(1), [1]);
+    survivors.all[0].role = ClosingRole::Unable;
+    assert_eq!(survivors.run(60), [1]);
+    survivors.all[0].role = ClosingRole::Published;
+    assert_eq!(survivors.run(60), [1]);
+    survivors.all[0].closing.confirm_absences();
+    assert_eq!(survivors.run(60), [3]);
+}
+
+#[test]
 fn the_points_of_an_owner_that_reaches_no_relay_are_closed_on_its_own_word() {
     let mut survivors = Survivors { is_owner_offline: true, ..Survivors::new(1) };
     survivors.all[0].hears_owner = true;

@@ -295,6 +295,7 @@ fn requests_are_those_of_the_release() {
         lacks_points: true,
         pow_effort: None,
         standing: Default::default(),
+        doubts_backends: false,
         points: vec!["point".to_owned()],
     };
     let settings = BTreeMap::from([("intro_points".to_owned(), "3".to_owned())]);

@@ -4,6 +4,7 @@
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -11,15 +12,20 @@ use rustbalance_cluster::command::{Name32, Rejection};
 use rustbalance_cluster::member::MemberError;
 use rustbalance_cluster::membership::MembershipStage;
 use rustbalance_cluster::node::Node;
-use rustbalance_onion::publish::fence::{Announced, Fence, NotAnnounced, Partition, PartitionRole};
+use rustbalance_cluster::protocol::Served;
+use rustbalance_onion::ExternalInstance;
+use rustbalance_onion::publish::fence::{
+    Announced, Fence, NotAnnounced, Partition, PartitionRole, SideAbility,
+};
 use rustbalance_onion::service::permit::Reason;
 use rustbalance_policy::standing::BackendStanding;
 use rustbalance_proxy::BackendAvailability;
-use rustbalance_status::ServingStep;
+use rustbalance_status::{Engine, ServingStep};
 use rustbalance_types::secret::SecretText;
 
 use super::local_node::LocalNode;
 use crate::health::standing::percent_elsewhere;
+use crate::limits;
 use crate::services::registry::ServiceShared;
 
 /// Why a side that cannot serve publishes nothing.
@@ -123,7 +129,7 @@ impl Fence for NodeFence {
         let ports = service.proxy.port_states();
         let open = ports.iter().find(|(_, state)| *state == BackendAvailability::Open);
         let port = open.or(ports.first()).map(|(port, _)| *port);
-        Some(Partition { role, can_serve: can_side_serve(&service), port })
+        Some(Partition { role, ability: self.local_node.side_ability(&service), port })
     }
 
     fn shared_point(&self, id: u32) -> Option<([u8; 32], Arc<SecretText>)> {
@@ -151,15 +157,56 @@ pub(super) fn can_side_serve(service: &ServiceShared) -> bool {
     serves_here || percent_elsewhere(&service.service, &standing) > 0
 }
 
-/// Returns the part of `node` on its side, if it misses a machine or a publisher.
+/// Whether this node may have lost its backends together with a member that has just fallen silent.
+/// Health checks take longer to mark a backend as down than the cluster takes to drop that member.
+pub(super) fn doubts_backends(node: &Node, service: &ServiceShared) -> bool {
+    let margin = Duration::from_millis(limits::CLUSTER_DOUBT_MARGIN_MS);
+    let recent = margin..Duration::from_secs(limits::CLUSTER_DOUBT_SECONDS);
+    let member = node.member();
+    let state = member.current();
+    let others = state.members().keys().filter(|id| **id != member.id());
+    let silences = others.filter_map(|id| member.silence(*id));
+    let shortest = silences.filter(|silence| recent.contains(silence)).min();
+    shortest.is_some_and(|time| service.proxy.are_backends_in_doubt(time - margin))
+}
+
+/// Returns whether the side of this process can serve. `node` is `None` outside a cluster.
+pub(super) fn side_ability(node: Option<&Node>, service: &ServiceShared) -> SideAbility {
+    if !can_side_serve(service) {
+        return SideAbility::Unable;
+    }
+    let Some(node) = node.filter(|node| doubts_backends(node, service)) else {
+        return SideAbility::Able;
+    };
+    let is_sure = |served: &Served| {
+        let has_backend =
+            served.standing != BackendStanding::Unreachable && !served.doubts_backends;
+        served.onion == service.onion && served.percent > 0 && has_backend
+    };
+    // A remote instance has its own backends.
+    let is_remote = |external: &Arc<ExternalInstance>| {
+        external.config.engine == Engine::Remote && !external.points().is_empty()
+    };
+    let is_able = node.live_peers().values().any(|serves| serves.iter().any(is_sure))
+        || service.service.table.external_instances().iter().any(is_remote);
+    if is_able { SideAbility::Able } else { SideAbility::InDoubt }
+}
+
+/// Returns the part of `node` on its side, if another side may publish.
 fn role_of_member(node: &Node, service: &ServiceShared) -> Option<PartitionRole> {
     if node.lacks_publisher() {
         return Some(PartitionRole::Prober);
     }
-    node.misses_machines().then(|| match node.is_publisher() {
-        false => PartitionRole::Follower,
-        true if node.may_be_minority() || !can_side_serve(service) => PartitionRole::Prober,
-        true => PartitionRole::Publisher,
+    if !node.misses_machines() {
+        let watches = node.has_evicted_machines() && service.peer_state.is_disturbed();
+        return (watches && node.is_publisher()).then_some(PartitionRole::Watcher);
+    }
+    Some(if !node.is_publisher() {
+        PartitionRole::Follower
+    } else if node.may_be_minority() || side_ability(Some(node), service) != SideAbility::Able {
+        PartitionRole::Prober
+    } else {
+        PartitionRole::Publisher
     })
 }
 
@@ -167,6 +214,10 @@ impl LocalNode {
     /// Whether this process is about to end, or has left the cluster to the next process.
     pub(super) fn is_ending(&self) -> bool {
         self.hands_over.load(Ordering::Relaxed) || !*self.should_be_member.borrow()
+    }
+
+    fn side_ability(&self, service: &ServiceShared) -> SideAbility {
+        side_ability(self.membership.node().ok().as_deref(), service)
     }
 
     fn partition_role(&self, service: &ServiceShared) -> Option<PartitionRole> {
@@ -204,7 +255,8 @@ impl LocalNode {
         let permit = &service.service.permit;
         // Withhold for the new reason first, so that the permit is never granted in between.
         if let Some(reason) = reason {
-            let is_unable = reason == Reason::Alone && !can_side_serve(service);
+            let is_unable =
+                reason == Reason::Alone && self.side_ability(service) != SideAbility::Able;
             let message =
                 is_unable.then_some(UNABLE_SIDE).or_else(|| self.rejoining_message(reason));
             permit.withhold(reason, message);

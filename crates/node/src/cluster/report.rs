@@ -17,7 +17,7 @@ use rustbalance_status::ServingStep;
 use rustbalance_types::clock;
 
 use super::local_node::LocalNode;
-use super::{selection, shared_points, status};
+use super::{fence, selection, shared_points, status};
 use crate::health::serving;
 use crate::hydra::Hydra;
 use crate::limits;
@@ -42,12 +42,12 @@ impl LocalNode {
         };
         node.note_accepted_points(services.iter().map(accepted_points).collect());
         self.point_recipients.lock().follow(&self.vault.known_machines(), services);
-        node.member().share_points(shared_points::sharing(services));
+        node.member().share_points(shared_points::sharing(Some(node), services));
         node.note_ports(self.own_ports());
         let hands_over = self.hands_over.load(Ordering::Relaxed);
         let bytes_max = limits::CLUSTER_SERVES_BYTES_MAX / services.len().max(1);
         let mut serves =
-            Vec::from_iter(services.iter().map(|shared| report(shared, hydra, bytes_max)));
+            Vec::from_iter(services.iter().map(|shared| report(node, shared, hydra, bytes_max)));
         if hands_over {
             serves.iter_mut().for_each(|served| served.percent = 0);
         }
@@ -117,7 +117,7 @@ pub(super) fn why_unable_to_publish(service: &ServiceShared) -> Option<Unable> {
 }
 
 /// Builds this node's report on a service for the other nodes, in at most `bytes_max` bytes.
-fn report(service: &Arc<ServiceShared>, hydra: &Hydra, bytes_max: usize) -> Served {
+fn report(node: &Node, service: &Arc<ServiceShared>, hydra: &Hydra, bytes_max: usize) -> Served {
     let offered = offered_points(service);
     let own_effort = service.service.pow.as_ref().map(|pow| pow.own_effort());
     let standing = service.standing.lock().own();
@@ -137,6 +137,7 @@ fn report(service: &Arc<ServiceShared>, hydra: &Hydra, bytes_max: usize) -> Serv
         lacks_points: offered.lacks_points,
         pow_effort: own_effort.filter(|effort| *effort > 0),
         standing,
+        doubts_backends: fence::doubts_backends(node, service),
         points: publishable(
             offered.points.iter().filter_map(point_text::write),
             service.service.settings.intro_points_max,

@@ -10,6 +10,7 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use rustbalance_cluster::command::Name32;
 use rustbalance_cluster::membership::MembershipStage;
+use rustbalance_cluster::node::Node;
 use rustbalance_cluster::point_closing::store::{ClosingAttempt, SharedPoints, SharingService};
 use rustbalance_cluster::point_closing::{ClosingRole, SharedPoint, closing_gap};
 use rustbalance_cluster::protocol::Unable;
@@ -17,10 +18,11 @@ use rustbalance_cluster::ticks;
 use rustbalance_onion::intro_point::authentication::{
     EstablishShared, HeldPoint, PointAuthentication,
 };
+use rustbalance_onion::publish::fence::SideAbility;
 use rustbalance_runtime as runtime;
 use rustbalance_types::clock;
 
-use super::fence::can_side_serve;
+use super::fence::side_ability;
 use super::local_node::{LocalNode, POLL};
 use super::point_recipients::is_locked;
 use super::report::why_unable_to_publish;
@@ -31,15 +33,17 @@ use crate::services::registry::ServiceShared;
 const _: () = assert!(limits::CLOSING_REPEAT_SECONDS > limits::POINT_STEADY_SECONDS);
 
 /// Returns the points that this node shares for each service, and its role in closing.
-pub(super) fn sharing(services: &[Arc<ServiceShared>]) -> Vec<SharingService> {
-    services.iter().map(|service| sharing_of(service)).collect()
+pub(super) fn sharing(node: Option<&Node>, services: &[Arc<ServiceShared>]) -> Vec<SharingService> {
+    services.iter().map(|service| sharing_of(node, service)).collect()
 }
 
-fn sharing_of(service: &ServiceShared) -> SharingService {
+fn sharing_of(node: Option<&Node>, service: &ServiceShared) -> SharingService {
     let reaches_tor = why_unable_to_publish(service) != Some(Unable::Offline);
     let role = if is_locked(service) {
         ClosingRole::Locked
-    } else if reaches_tor && service.service.table.is_found_here() && can_side_serve(service) {
+    } else if side_ability(node, service) != SideAbility::Able {
+        ClosingRole::Unable
+    } else if reaches_tor && service.service.table.is_found_here() {
         ClosingRole::Published
     } else {
         ClosingRole::Unpublished
@@ -59,7 +63,7 @@ impl LocalNode {
     pub(super) fn keep_shared_points(&self, services: &[Arc<ServiceShared>]) {
         let is_outside = matches!(*self.membership.stage().borrow(), MembershipStage::Outside);
         let services = if is_outside { &[] } else { services };
-        self.vault.shared_points().poll_alone(self.membership.identity(), sharing(services));
+        self.vault.shared_points().poll_alone(self.membership.identity(), sharing(None, services));
     }
 
     /// Closes the points of absent nodes, for as long as the future is polled.

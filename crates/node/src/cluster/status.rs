@@ -311,6 +311,7 @@ mod tests {
             accepted: None,
             lacks_points: false,
             pow_effort: None,
+            doubts_backends: false,
             standing,
             points: vec![String::new(); points],
         }

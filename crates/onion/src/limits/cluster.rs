@@ -45,6 +45,18 @@ pub(crate) const PARTITION_POLL_SECONDS: u64 = 600;
 /// How long a partition probe waits for an HSDir.
 pub(crate) const PARTITION_FETCH_SECONDS_MAX: u64 = 10;
 
+/// Visits begin this long after a probe has begun. By then all HSDirs have had their time, so none
+/// decides the moment.
+pub(crate) const VISIT_AFTER_PROBE_SECONDS: u64 = PARTITION_FETCH_SECONDS_MAX + 1;
+
+/// So many probes of an absence may be followed by visits, before [`VISIT_INTERVAL_SECONDS`]
+/// applies. That lasts for at least 20 minutes.
+pub(crate) const VISITS_BURST: u32 = 24;
+
+/// The mean time between two turns of visits in a long absence. The death of the absent nodes is
+/// then seen up to this much later.
+pub(crate) const VISIT_INTERVAL_SECONDS: u64 = 600;
+
 /// The points that are visited at the same time.
 pub(crate) const VISIT_POINTS_MAX: usize = 3;
 

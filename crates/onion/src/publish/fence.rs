@@ -41,16 +41,35 @@ pub enum NotAnnounced {
     NotNow(String),
 }
 
-/// The situation of a machine while some machines of its cluster do not answer. Its *side* is the
+/// The situation of a machine while machines that it does not hear may publish. Its *side* is the
 /// machines that still work with it, itself included.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Partition {
     /// This machine's part on its side.
     pub role: PartitionRole,
     /// Whether a machine of this side reaches Tor and a backend.
-    pub can_serve: bool,
+    pub ability: SideAbility,
     /// The port to which visits open a stream.
     pub port: Option<u16>,
+}
+
+impl Partition {
+    /// Whether this side may displace another.
+    pub fn can_serve(&self) -> bool {
+        self.ability == SideAbility::Able
+    }
+}
+
+/// Whether a side of a [`Partition`] can serve a client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SideAbility {
+    /// One of its machines reaches Tor and a backend.
+    Able,
+    /// Its backends may have been lost with the absent machines. It displaces no one, and keeps its
+    /// own clients.
+    InDoubt,
+    /// None of its machines does.
+    Unable,
 }
 
 /// A machine's part on its side of a [`Partition`].
@@ -62,6 +81,8 @@ pub enum PartitionRole {
     Prober,
     /// Another machine acts for the side.
     Follower,
+    /// It publishes as usual, and misses no machine. But an evicted one may have taken over.
+    Watcher,
 }
 
 /// Coordinates the publisher with the other machines that have the key. Called on the control core.
@@ -91,7 +112,7 @@ pub trait Fence: Send + Sync {
         documents: Vec<u128>,
     ) -> BoxFuture<'static, Result<(), NotAnnounced>>;
 
-    /// Returns `None` while all machines answer, and while this machine stops.
+    /// Returns `None` while no other side may publish, and while this machine stops.
     fn partition(&self) -> Option<Partition>;
 
     /// Returns the owner of an absent machine's point, and the text with which it can be

@@ -269,7 +269,6 @@ impl Publisher {
         rng: &mut dyn CryptoRng,
     ) -> Vec<PublisherAction> {
         let instant = now.instant;
-        let mut actions = Vec::new();
         match event {
             PublisherEvent::Points => self.note_points(instant),
             PublisherEvent::Directory => self.note_directory(view, instant),
@@ -277,9 +276,7 @@ impl Publisher {
             PublisherEvent::Announced(done) => self.note_announced(&done, now),
             PublisherEvent::UploadEnded(done) => self.note_done(done, now, rng),
             PublisherEvent::Answer(answer) => self.note_answer(answer, now, rng),
-            PublisherEvent::ProbeResult(result) => {
-                actions.extend(self.note_probe_result(result, now, rng))
-            }
+            PublisherEvent::ProbeResult(result) => self.note_probe_result(result, now, rng),
             PublisherEvent::Tick => {}
         }
         self.periods.poll(now);
@@ -296,7 +293,7 @@ impl Publisher {
             self.begin_rounds(view, now, rng);
         }
         self.note_obstacle(obstacle.or_else(|| self.service.permit.why_not()));
-        actions.extend(self.take_announcements(instant));
+        let mut actions = self.take_announcements(instant);
         actions.extend(self.take_uploads(instant));
         actions.extend(self.take_questions(view, now, rng));
         actions.extend(self.poll_partition_probe(view, now, rng));

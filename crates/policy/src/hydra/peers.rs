@@ -77,6 +77,8 @@ struct PeerFacts {
     accepted_selection: Option<u64>,
     /// Whether nodes that this one does not reach may publish without it.
     is_cut_off: bool,
+    /// Whether a machine that is out of contact may lately have had a reason to take over.
+    is_disturbed: bool,
     /// The cluster's decision for this node.
     standing: NodeStanding,
     /// When a swap last replaced this node.
@@ -152,6 +154,16 @@ impl PeerState {
     /// Whether nodes that this one does not reach may publish without it.
     pub fn is_cut_off(&self) -> bool {
         self.0.lock().is_cut_off
+    }
+
+    /// Sets [`Self::is_disturbed`].
+    pub fn note_disturbed(&self, is_disturbed: bool) {
+        self.0.lock().is_disturbed = is_disturbed;
+    }
+
+    /// Whether a machine that is out of contact may lately have had a reason to take over.
+    pub fn is_disturbed(&self) -> bool {
+        self.0.lock().is_disturbed
     }
 }
 

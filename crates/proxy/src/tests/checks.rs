@@ -61,6 +61,21 @@ async fn a_proxy_is_watched_by_one_of_those_who_are_told_to() {
 }
 
 #[tokio::test]
+async fn a_backend_that_misses_a_check_is_in_doubt_before_it_is_down() {
+    let (listener, address) = listen().await;
+    let unchecked = ServiceProxy::for_tests(vec![port_80(vec![address.clone()])]);
+    let check = Some(CheckConfig { fall: u32::MAX, ..check(CheckRequest::Tcp) });
+    let proxy = ServiceProxy::for_tests(vec![PortConfig { check, ..port_80(vec![address]) }]);
+    tokio::spawn(health::watch(Arc::downgrade(&proxy)));
+    once(&proxy, |status| status.check.as_deref() == Some("ok")).await;
+    drop(listener);
+    let status = once(&proxy, |_| proxy.are_backends_in_doubt(Duration::ZERO)).await;
+    assert_eq!(status.state, BackendState::Up);
+    assert!(!proxy.are_backends_in_doubt(Duration::MAX));
+    assert!(!unchecked.are_backends_in_doubt(Duration::ZERO));
+}
+
+#[tokio::test]
 async fn a_backend_that_nobody_listens_on_is_down_and_gets_no_stream() {
     let (bound, address) = closed_port();
     let proxy = checked(address.clone(), CheckRequest::Tcp, None);

@@ -14,6 +14,7 @@ use super::network_view::NetworkView;
 use super::now::Now;
 use super::round::Round;
 use super::verifier::{HsdirAnswer, Remedy};
+use crate::publish::fence::PartitionRole;
 
 impl Publisher {
     /// Whether a check can begin: a descriptor was published, Tor's directory is available, and no
@@ -35,8 +36,12 @@ impl Publisher {
         now: Now,
         rng: &mut dyn CryptoRng,
     ) -> Vec<PublisherAction> {
-        let all_nodes_answer = self.fence.as_ref().is_none_or(|fence| fence.hears_all());
-        self.verifier.set_all_nodes_answer(all_nodes_answer);
+        let partition = self.fence.as_ref().and_then(|fence| fence.partition());
+        let hears_all = self.fence.as_ref().is_none_or(|fence| fence.hears_all());
+        self.verifier.set_all_nodes_answer(hears_all && partition.is_none());
+        if partition.is_some_and(|side| side.role == PartitionRole::Prober || !side.can_serve()) {
+            self.verifier.restart_unclaimed_wait(now.instant);
+        }
         let mut actions = Vec::new();
         if self.has_other_publisher() {
             self.verifier.stop_checks(now.instant, self.fence.is_some());

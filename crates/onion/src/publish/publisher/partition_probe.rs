@@ -5,7 +5,7 @@
 //! |---|---|
 //! | no descriptor, or one that is about to expire | publishes |
 //! | its side's *own* descriptor | publishes its changes, and closes the absent machines' points |
-//! | absent machines' points | visits them, and may [take over](crate::probe::take_over) |
+//! | absent machines' points | [visits] them, and may [take over](crate::probe::take_over) |
 //!
 //! A descriptor is its side's own if it lists only points of machines that this one reaches, or was
 //! built here and has no point that an absent machine has shared. A side that cannot serve replaces
@@ -17,22 +17,24 @@
 //! permit, and then gets the permit for one round.
 //!
 //! A publisher that has the permit anyway uses only the last row. It so notices a minority that has
-//! published and then died.
+//! published and then died. A publisher that watches for an evicted machine visits no one, and
+//! replaces that machine's descriptor at once.
 
 mod findings;
+mod visits;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use rand::seq::{IndexedRandom as _, SliceRandom as _};
+use rand::seq::IndexedRandom as _;
 use rand::{CryptoRng, RngExt as _};
 use tor_hscrypto::pk::HsBlindId;
 use tor_linkspec::OwnedCircTarget;
 use tor_netdir::NetDir;
-use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
 use self::findings::{HsdirFinding, HsdirFindings};
+use self::visits::{FailedVisits, VisitSchedule, VisitingMachine};
 use super::Publisher;
 use super::action::PublisherAction;
 use super::network_view::NetworkView;
@@ -41,10 +43,9 @@ use super::probe_request::{ProbeRequest, ProbeResult};
 use super::round::Round;
 use super::timetable::Urgency;
 use crate::descriptor::hash_ring::ring_position;
-use crate::descriptor::short_point_id;
 use crate::limits;
-use crate::probe::take_over::{ContestedPoints, VisitRequest, VisitResult, VisitVerdict};
-use crate::publish::fence::{Partition, PartitionRole};
+use crate::probe::take_over::VisitResult;
+use crate::publish::fence::{Partition, PartitionRole, SideAbility};
 use crate::publish::hsdir::Held;
 use crate::service::permit::Reason;
 
@@ -85,8 +86,7 @@ struct PartitionWatch {
     began_at: Instant,
     /// The number of consecutive probes that no HSDir has answered.
     unanswered: u32,
-    /// The earliest time of further visits after a take-over, and the pause after the next one.
-    back_off: (Instant, Duration),
+    visits: VisitSchedule,
 }
 
 enum ProbeStage {
@@ -99,17 +99,9 @@ enum ProbeStage {
         findings: HsdirFindings,
         failed: Option<FailedVisits>,
     },
-    /// The descriptor with this revision counter is being visited.
-    Visiting(u64),
 }
 
-#[derive(Clone, Copy)]
-struct FailedVisits {
-    revision: u64,
-    are_owners_dead: bool,
-}
-
-const TAKE_OVER_PAUSE: Duration = Duration::from_secs(limits::TAKE_OVER_PAUSE_SECONDS.start);
+const CHANGE_PAUSE: Duration = Duration::from_secs(limits::PARTITION_CHANGE_SECONDS);
 
 impl PartitionProbe {
     /// Records that the descriptors should change.
@@ -123,7 +115,10 @@ impl PartitionProbe {
             Some(round) => {
                 Some(round.since + Duration::from_secs(limits::PARTITION_ROUND_SECONDS_MAX))
             }
-            None => self.watch.as_ref().map(|watch| watch.due),
+            None => {
+                let watch = self.watch.as_ref()?;
+                Some(watch.visits.due.map_or(watch.due, |due| due.min(watch.due)))
+            }
         }
     }
 }
@@ -138,7 +133,7 @@ impl PartitionWatch {
             full_due: now,
             began_at: now,
             unanswered: 0,
-            back_off: (now, TAKE_OVER_PAUSE),
+            visits: VisitSchedule::new(now),
         }
     }
 
@@ -176,73 +171,156 @@ impl Publisher {
         let is_prober = partition.role == PartitionRole::Prober;
         let has_change = self.has_unpublished_change();
         let may_close = self.may_close_own_points(partition);
+        let mut watch =
+            self.partition_probe.watch.take().unwrap_or_else(|| PartitionWatch::new(now));
+        let visits = self.poll_visits(&mut watch, partition, now, rng);
+        let mut actions = Vec::from_iter(visits.map(PublisherAction::Probe));
         let probe = &mut self.partition_probe;
-        let watch = probe.watch.get_or_insert_with(|| PartitionWatch::new(now));
+        let watch = probe.watch.insert(watch);
         // A probe that runs is left to end, so that frequent changes cannot keep all from ending.
         if matches!(watch.stage, ProbeStage::Idle) {
-            let role_before = std::mem::replace(&mut watch.role, partition.role);
+            let is_new_role = std::mem::replace(&mut watch.role, partition.role) != partition.role;
             let has_new_change = std::mem::take(&mut probe.has_new_change);
-            if is_prober && role_before != partition.role {
+            if is_prober && is_new_role {
                 watch.want_full_probe(now + first_wait(rank, rng));
+            } else if partition.role == PartitionRole::Watcher && is_new_role {
+                watch.due = now;
             } else if is_prober && has_new_change && has_change {
-                let pause = Duration::from_secs(limits::PARTITION_CHANGE_SECONDS);
-                watch.want_full_probe(watch.began_at + pause);
+                watch.want_full_probe(watch.began_at + CHANGE_PAUSE);
             } else if may_close {
-                let pause = Duration::from_secs(limits::PARTITION_CHANGE_SECONDS);
-                watch.due = watch.due.min(watch.began_at + pause);
+                watch.due = watch.due.min(watch.began_at + CHANGE_PAUSE);
             }
         }
-        if now < watch.due {
-            return Vec::new();
+        if watch.due <= now {
+            actions.extend(self.begin_probe(partition, netdir, now, rng));
         }
-        self.begin_probe(partition, netdir, now, rng)
+        actions
     }
 
-    /// Handles the result of a request, and returns the request that follows from it, if any.
+    /// Returns the request for the visits that are due, if any.
+    fn poll_visits(
+        &self,
+        watch: &mut PartitionWatch,
+        partition: Partition,
+        now: Instant,
+        rng: &mut dyn CryptoRng,
+    ) -> Option<ProbeRequest> {
+        watch.visits.due.filter(|due| *due <= now)?;
+        let machine = VisitingMachine {
+            service: &self.service,
+            fence: self.fence.as_deref(),
+            partition,
+            period: self.periods.current().map(|live| &live.period),
+            contested_at: &self.partition_probe.contested_at,
+        };
+        let request = watch.visits.take_due(&machine, self.partition_probe.number, now, rng);
+        if matches!(watch.stage, ProbeStage::Idle) {
+            watch.due = watch.visits.probe_due().unwrap_or(watch.due);
+        }
+        request
+    }
+
+    /// Handles the result of a request.
     pub(super) fn note_probe_result(
         &mut self,
         result: ProbeResult,
         now: Now,
         rng: &mut dyn CryptoRng,
-    ) -> Option<PublisherAction> {
-        let (ProbeResult::Hsdir { number, .. } | ProbeResult::Visits { number, .. }) = result;
-        let partition = self.partition().filter(|_| number == self.partition_probe.number)?;
-        let mut watch = self.partition_probe.watch.take()?;
-        let mut request = None;
-        let pause = Duration::from_secs(rng.random_range(limits::PARTITION_WATCH_SECONDS));
-        match (std::mem::replace(&mut watch.stage, ProbeStage::Idle), result) {
-            (
-                ProbeStage::Fetching { pending, is_full, mut findings, failed },
-                ProbeResult::Hsdir { key, held, .. },
-            ) => {
-                findings.0.extend(self.note_held(key, held, now));
-                if pending > 1 {
-                    let pending = pending - 1;
-                    watch.stage = ProbeStage::Fetching { pending, is_full, findings, failed };
-                } else {
-                    watch.due = now.instant + pause;
-                    let now = now.instant;
-                    if !self.judge(&mut watch, partition, &findings, is_full, failed, now) {
-                        request = self.begin_visits(&mut watch, partition, &findings, now, rng);
-                    }
+    ) {
+        let Some(partition) = self.partition() else { return };
+        let Some(mut watch) = self.partition_probe.watch.take() else { return };
+        match result {
+            ProbeResult::Hsdir { number, key, held } => {
+                if number == self.partition_probe.number {
+                    let found = self.note_held(key, held, now);
+                    self.note_finding(&mut watch, partition, found, now.instant, rng);
                 }
             }
-            (ProbeStage::Visiting(revision), ProbeResult::Visits { result, .. }) => {
-                watch.due = now.instant + pause;
-                self.note_visits(&mut watch, revision, result, now.instant);
+            ProbeResult::Visits { number, result } => {
+                self.note_visits(&mut watch, number, result, now.instant);
             }
-            (stage, _) => watch.stage = stage,
         }
         self.partition_probe.watch = Some(watch);
-        request.map(|request| PublisherAction::Probe(ProbeRequest::Visits { number, request }))
+    }
+
+    fn note_visits(
+        &mut self,
+        watch: &mut PartitionWatch,
+        number: u64,
+        result: VisitResult,
+        now: Instant,
+    ) {
+        let contested_at = &mut self.partition_probe.contested_at;
+        contested_at
+            .retain(|_, at| now < *at + Duration::from_secs(limits::CONTEST_REPEAT_SECONDS));
+        contested_at.extend(result.contested.into_iter().map(|id| (id, now)));
+        if let Some(failed) = watch.visits.note_verdict(number, result.verdict, now) {
+            watch.stage = ProbeStage::Failed(failed);
+            watch.due = now;
+        }
+    }
+
+    /// Adds the answer of one HSDir to the probe that runs, and ends the probe after the last one.
+    fn note_finding(
+        &mut self,
+        watch: &mut PartitionWatch,
+        partition: Partition,
+        found: Option<HsdirFinding>,
+        now: Instant,
+        rng: &mut dyn CryptoRng,
+    ) {
+        let ProbeStage::Fetching { pending, findings, .. } = &mut watch.stage else { return };
+        findings.0.extend(found);
+        *pending -= 1;
+        if *pending == 0
+            && let ProbeStage::Fetching { is_full, findings, failed, .. } =
+                std::mem::replace(&mut watch.stage, ProbeStage::Idle)
+        {
+            watch.due =
+                now + Duration::from_secs(rng.random_range(limits::PARTITION_WATCH_SECONDS));
+            if partition.role == PartitionRole::Watcher {
+                self.replace_unannounced(watch, &findings, now);
+            } else {
+                self.judge(watch, partition, &findings, is_full, failed, now);
+            }
+        }
+    }
+
+    /// Publishes at once if a descriptor that no node has announced has displaced the cluster's.
+    fn replace_unannounced(
+        &mut self,
+        watch: &mut PartitionWatch,
+        findings: &HsdirFindings,
+        now: Instant,
+    ) {
+        let Some(live) = self.periods.current() else { return };
+        let Some(newest) = findings.newest(live.period.blinded_id()) else {
+            watch.due = now + CHANGE_PAUSE;
+            return;
+        };
+        let is_replaced = live.round.as_ref().is_some_and(|round| round.revision > newest.revision);
+        if newest.is_known || is_replaced {
+            return;
+        }
+        tracing::warn!(
+            service = self.service.settings.name,
+            "an HSDir has a descriptor that no node of the cluster has announced, perhaps from an \
+             evicted node that still runs: this node publishes again"
+        );
+        self.periods.request_rounds(Urgency::Takeover, now);
+        // The other machine may still be uploading.
+        watch.due = now + CHANGE_PAUSE;
     }
 
     /// Returns this machine's situation, unless it has nothing to probe for.
     fn partition(&self) -> Option<Partition> {
         let permit = &self.service.permit;
         // A program's own fence says only through the permit that the machine is alone.
-        let alone = Partition { role: PartitionRole::Prober, can_serve: true, port: None };
+        let alone =
+            Partition { role: PartitionRole::Prober, ability: SideAbility::Able, port: None };
         let partition = self.fence.as_ref().and_then(|fence| fence.partition());
+        let partition =
+            partition.filter(|side| side.role != PartitionRole::Watcher || side.can_serve());
         let has_successor =
             permit.is_withheld(Reason::HandedOver) || permit.is_withheld(Reason::Replaced);
         partition.or(permit.is_withheld(Reason::Alone).then_some(alone)).filter(|_| !has_successor)
@@ -250,7 +328,7 @@ impl Publisher {
 
     /// Whether clients can still come to this machine, although its side cannot serve them.
     fn may_close_own_points(&self, partition: Partition) -> bool {
-        !partition.can_serve && self.service.has_open_points()
+        partition.ability == SideAbility::Unable && self.service.has_open_points()
     }
 
     fn rank(&self) -> u64 {
@@ -345,8 +423,7 @@ impl Publisher {
         Some(HsdirFinding::new(key, descriptor, is_older, &self.service, &self.published, fence))
     }
 
-    /// Acts on the answers of all HSDirs that a probe has asked. Returns whether that ends the
-    /// probe.
+    /// Acts on the answers of all HSDirs that a probe has asked.
     fn judge(
         &mut self,
         watch: &mut PartitionWatch,
@@ -355,7 +432,7 @@ impl Publisher {
         is_full: bool,
         failed: Option<FailedVisits>,
         now: Instant,
-    ) -> bool {
+    ) {
         let is_prober = partition.role == PartitionRole::Prober;
         let newest =
             self.periods.current().and_then(|live| findings.newest(live.period.blinded_id()));
@@ -366,160 +443,64 @@ impl Publisher {
             watch.due = watch.due.min(now + Duration::from_secs(pause));
             watch.full_due = if is_full { now } else { watch.full_due };
             watch.stage = failed.map_or(ProbeStage::Idle, ProbeStage::Failed);
-            return true;
+            return;
         }
         watch.unanswered = 0;
-        let is_no_worse = partition.can_serve || !findings.list_others();
+        let is_no_worse = partition.can_serve() || !findings.list_others();
         let may_replace = findings.are_own() && is_no_worse;
         self.service.own_descriptors.set_at_hsdirs(is_prober && may_replace);
         // Returning visitors may still have descriptors with the absent machines' points.
-        if is_prober && partition.can_serve && findings.are_own() {
+        if is_prober && partition.can_serve() && findings.are_own() {
             if now < watch.may_close_from {
                 watch.due = watch.due.min(watch.may_close_from);
             } else if let Some(fence) = &self.fence {
                 fence.close_absent_points();
             }
         }
-        let failed =
-            failed.filter(|failed| newest.is_some_and(|new| new.revision <= failed.revision));
+        let is_newest =
+            |failed: &FailedVisits| newest.is_some_and(|new| new.revision <= failed.revision);
+        let failed = failed.filter(|failed| partition.can_serve() && is_newest(failed));
         let reason = if let Some(failed) = failed {
-            let (_, pause) = watch.back_off;
-            let pause_max = Duration::from_secs(limits::TAKE_OVER_PAUSE_SECONDS.end);
-            watch.back_off = (now + pause, (2 * pause).min(pause_max));
+            watch.visits.note_take_over(now);
             if failed.are_owners_dead { "they give no sign of life" } else { "they refuse clients" }
         } else if is_prober && is_no_worse && findings.lack_descriptor() {
             "clients find no descriptor"
         } else if is_prober && may_replace && self.has_unpublished_change() {
             "the HSDirs have this node's own descriptor, without its last change"
         } else {
-            if !partition.can_serve && newest.is_some_and(HsdirFinding::is_of_other_side) {
+            let Some(newest) = newest else { return };
+            if partition.ability == SideAbility::Unable && newest.is_of_other_side() {
                 // A client whose stream is refused here would not fetch the other side's
                 // descriptor.
                 self.service.table.retire_points(now);
                 self.service.table.close_circuits();
             }
-            return false;
+            return watch.visits.note_found(newest, partition.role, watch.began_at);
         };
         if !is_full {
-            watch.want_full_probe(now);
-            return true;
+            return watch.want_full_probe(now);
         }
+        watch.visits.stop();
+        self.begin_probe_round(partition.role, reason, failed.is_some(), now);
+    }
+
+    /// Calls for a round, and logs the `reason`.
+    fn begin_probe_round(
+        &mut self,
+        role: PartitionRole,
+        reason: &str,
+        closes_points: bool,
+        now: Instant,
+    ) {
         tracing::warn!(
             service = self.service.settings.name,
             "the other nodes do not answer, and {reason}: this node publishes"
         );
-        let closes_points = failed.is_some();
         self.partition_probe.publishing = Some(ProbeRound { since: now, closes_points });
         self.service.own_descriptors.set_at_hsdirs(true);
         self.service.permit.set_unpublished(true);
-        if partition.role == PartitionRole::Publisher {
+        if role == PartitionRole::Publisher {
             self.periods.request_rounds(Urgency::Takeover, now);
-        }
-        true
-    }
-
-    /// Returns the request for visits, if the descriptor that clients get calls for them.
-    fn begin_visits(
-        &self,
-        watch: &mut PartitionWatch,
-        partition: Partition,
-        findings: &HsdirFindings,
-        now: Instant,
-        rng: &mut dyn CryptoRng,
-    ) -> Option<Box<VisitRequest>> {
-        let live = self.periods.current()?;
-        let newest = findings.newest(live.period.blinded_id())?;
-        let is_foreign = match partition.role {
-            PartitionRole::Publisher => !newest.is_known && !newest.is_own,
-            PartitionRole::Prober => !newest.is_own,
-            PartitionRole::Follower => false,
-        };
-        let (not_before, _) = watch.back_off;
-        if !is_foreign || newest.others.is_empty() || !partition.can_serve || now < not_before {
-            return None;
-        }
-        let contested = self.choose_contested(&newest.others, now);
-        let mut first = newest.others.clone();
-        first.shuffle(rng);
-        let mut second = Vec::from_iter(first.iter().rev().cloned());
-        // Our own circuit would swallow a visit to a contested point.
-        if let ContestedPoints::Ready(points) = &contested
-            && second.len() > points.len()
-        {
-            second.retain(|one| {
-                points.iter().all(|(id, _)| short_point_id(one.ipt_sid_key()) != *id)
-            });
-        }
-        let own = self.service.table.points_to_publish();
-        let has_share = own.iter().any(|entry| entry.share > 0 && !entry.points.is_empty());
-        let own = own.iter().filter(|entry| entry.share > 0 || !has_share);
-        let mut own_points = Vec::from_iter(own.flat_map(|entry| entry.points.iter().cloned()));
-        own_points.shuffle(rng);
-        for points in [&mut first, &mut second, &mut own_points] {
-            points.truncate(limits::VISIT_POINTS_MAX);
-        }
-        self.service.table.expect_own_visits(&own_points);
-        watch.stage = ProbeStage::Visiting(newest.revision);
-        watch.due = now + Duration::from_secs(limits::PARTITION_POLL_SECONDS);
-        Some(Box::new(VisitRequest {
-            keys: live.period.keys.read_keys(),
-            descriptor: newest.decrypted.clone(),
-            port: partition.port,
-            rounds: [first, second],
-            own_points,
-            // All nodes of a cluster have the same `intro_dos`.
-            is_rate_limited: self.service.settings.intro_dos.is_some(),
-            contested,
-        }))
-    }
-
-    /// Chooses one point of each owner to contest. Machines choose by their ranks, or each would
-    /// take the other for the owner.
-    fn choose_contested(&self, points: &[IntroPointDesc], now: Instant) -> ContestedPoints {
-        let mut by_owner = BTreeMap::<_, BTreeMap<_, _>>::new();
-        for id in points.iter().map(|point| short_point_id(point.ipt_sid_key())) {
-            if let Some((owner, text)) = self.fence.as_ref().and_then(|all| all.shared_point(id)) {
-                by_owner.entry(owner).or_default().insert(id, text);
-            }
-        }
-        let rest = Duration::from_secs(limits::CONTEST_REPEAT_SECONDS);
-        let contested_at = &self.partition_probe.contested_at;
-        let has_rested = |id: &u32, time| contested_at.get(id).is_none_or(|at| *at + time <= now);
-        let rank = usize::try_from(self.rank()).unwrap_or(0);
-        let mut chosen = Vec::new();
-        for shared in by_owner.values() {
-            // Even gaps bound the time in which a death during a flood is seen.
-            let gap = rest / u32::try_from(shared.len()).unwrap_or(u32::MAX);
-            let mut in_turn = shared.iter().cycle().skip(rank % shared.len()).take(shared.len());
-            match in_turn.find(|(id, _)| has_rested(id, rest)) {
-                Some((id, text)) if shared.keys().all(|id| has_rested(id, gap)) => {
-                    chosen.push((*id, Arc::clone(text)));
-                }
-                _ => return ContestedPoints::Resting,
-            }
-        }
-        ContestedPoints::Ready(chosen)
-    }
-
-    fn note_visits(
-        &mut self,
-        watch: &mut PartitionWatch,
-        revision: u64,
-        result: VisitResult,
-        now: Instant,
-    ) {
-        let contested_at = &mut self.partition_probe.contested_at;
-        contested_at
-            .retain(|_, at| now < *at + Duration::from_secs(limits::CONTEST_REPEAT_SECONDS));
-        contested_at.extend(result.contested.into_iter().map(|id| (id, now)));
-        match result.verdict {
-            VisitVerdict::Served => watch.back_off = (now, TAKE_OVER_PAUSE),
-            VisitVerdict::Wait => {}
-            VisitVerdict::Unable | VisitVerdict::Dead => {
-                let are_owners_dead = result.verdict == VisitVerdict::Dead;
-                watch.stage = ProbeStage::Failed(FailedVisits { revision, are_owners_dead });
-                watch.due = now;
-            }
         }
     }
 

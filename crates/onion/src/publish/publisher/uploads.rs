@@ -230,15 +230,19 @@ impl Publisher {
         if !is_new || self.published.contains(&held.digest) {
             return;
         }
+        let origin = if self.verifier.all_nodes_answer {
+            "by other software or by an attacker who has the key"
+        } else {
+            "perhaps by a node that does not answer"
+        };
         match counter {
             u64::MAX => tracing::error!(
                 "an HSDir holds a foreign descriptor with the maximum revision counter, and will \
                  refuse this service's descriptors until the time period ends"
             ),
             _ => tracing::warn!(
-                "an HSDir holds a descriptor with revision counter {counter}, published by other \
-                 software or by an attacker who has the key; the next descriptor gets a higher \
-                 counter"
+                "an HSDir holds a descriptor with revision counter {counter}, published {origin}; \
+                 the next descriptor gets a higher counter"
             ),
         }
     }

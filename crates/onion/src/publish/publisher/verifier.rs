@@ -17,7 +17,9 @@
 //!
 //! While a node of the cluster does not answer, an unknown descriptor may be that node's. Such a
 //! descriptor is *unclaimed*, and raises no alarm until all nodes answer or
-//! [`limits::UNCLAIMED_SECONDS_MAX`] have passed.
+//! [`limits::UNCLAIMED_SECONDS_MAX`] have passed in which that node had no reason to publish. The
+//! node may be evicted before it hands its descriptors in. So from then on, only a descriptor that
+//! has displaced ours is foreign.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -120,7 +122,7 @@ pub(super) struct Verifier {
     /// How many times an HSDir has answered with a foreign descriptor.
     pub(super) foreign_total: u64,
     /// Whether all other nodes of the cluster answer.
-    all_nodes_answer: bool,
+    pub(super) all_nodes_answer: bool,
     /// Since when HSDirs have held descriptors that may be from a node that does not answer.
     unclaimed_since: Option<Instant>,
     /// Whether the key may have been used before, so that HSDirs may hold descriptors of which we
@@ -141,7 +143,15 @@ impl Verifier {
         self.all_nodes_answer = all_nodes_answer;
         if all_nodes_answer {
             self.unclaimed_since = None;
+        } else {
+            self.has_unknown_history = true;
         }
+    }
+
+    /// Records that the absent nodes are right to publish now, because this side is a minority or
+    /// cannot serve.
+    pub(super) fn restart_unclaimed_wait(&mut self, now: Instant) {
+        self.unclaimed_since = self.unclaimed_since.map(|_| now);
     }
 
     /// Schedules the first checks, at random times, once descriptors are published.

@@ -8,15 +8,16 @@ use tor_netdoc::doc::hsdesc::{HsDesc, IntroPointDesc};
 
 use crate::descriptor::short_point_id;
 use crate::limits;
-use crate::publish::fence::Fence;
+use crate::publish::fence::{Fence, PartitionRole};
 use crate::publish::history::DescriptorHistory;
 use crate::publish::hsdir::HeldDescriptor;
 use crate::service::Service;
 
 /// The answer of one HSDir.
+#[derive(Clone)]
 pub(super) struct HsdirFinding {
     /// The blinded key that was requested.
-    key: HsBlindId,
+    pub(super) key: HsBlindId,
     /// The descriptor's revision counter; 0 without a descriptor.
     pub(super) revision: u64,
     /// Whether there is a descriptor, and it is not about to expire.
@@ -87,6 +88,21 @@ impl HsdirFinding {
             others,
             decrypted: descriptor.decrypted,
         }
+    }
+
+    /// Whether a machine with this `role` has to find out if the descriptor's points serve.
+    pub(super) fn calls_for_visits(&self, role: PartitionRole) -> bool {
+        let is_foreign = match role {
+            PartitionRole::Publisher => !self.is_known && !self.is_own,
+            PartitionRole::Prober => !self.is_own,
+            PartitionRole::Follower | PartitionRole::Watcher => false,
+        };
+        is_foreign && !self.others.is_empty()
+    }
+
+    /// Whether this descriptor replaces `other`.
+    pub(super) fn is_newer_than(&self, other: &HsdirFinding) -> bool {
+        self.key == other.key && self.revision > other.revision
     }
 
     /// Whether the absent machines have published the descriptor, or it lists only them.

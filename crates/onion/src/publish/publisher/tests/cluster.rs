@@ -6,10 +6,11 @@ use std::time::{Duration, SystemTime};
 use rustbalance_vault::client_keys::{ClientEntry, generate};
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
-use super::world::{DAY, MINUTE, QUIET, SECOND, World, seed};
+use super::world::{DAY, HOUR, MINUTE, QUIET, SECOND, World, seed};
 use crate::descriptor::tests::point;
 use crate::instance_table::external_instance::ExternalConfig;
 use crate::probe::take_over::VisitVerdict;
+use crate::publish::fence::SideAbility;
 use crate::publish::publisher::PublisherEvent;
 use crate::status::Engine;
 
@@ -100,7 +101,7 @@ fn a_publisher_without_a_backend_leaves_the_points_of_lost_nodes_at_the_hsdirs()
     let mut world = two_nodes();
     world.outlive_the_others();
     let service = Arc::clone(&world.processes[&world.survivor()].service);
-    world.lose_backends();
+    world.set_ability(SideAbility::Unable);
     let before = world.begun.len();
     world.pass(MINUTE * 2);
     assert!(world.begun.len() == before && !service.has_own_descriptors());
@@ -129,11 +130,109 @@ fn a_survivor_takes_over_once_and_closes_points_only_then() {
 fn a_survivor_without_a_backend_visits_no_one_and_publishes_nothing() {
     let mut world = two_nodes();
     world.lose_each_other();
-    world.lose_backends();
+    world.set_ability(SideAbility::Unable);
     world.apart.as_mut().expect("they have").verdict = VisitVerdict::Dead;
     let before = world.begun.len();
     world.pass(MINUTE * 10);
     assert_eq!((world.begun.len(), world.counts.get("visits")), (before, None));
+}
+
+#[test]
+fn a_side_that_doubts_its_backends_displaces_no_one_until_the_doubt_ends() {
+    let mut world = two_nodes();
+    world.set_ability(SideAbility::InDoubt);
+    world.outlive_the_others();
+    let before = world.begun.len();
+    world.pass(MINUTE * 2);
+    assert_eq!((world.begun.len(), world.closings()), (before, 0));
+    world.set_ability(SideAbility::Able);
+    world.pass(MINUTE * 2);
+    assert!(world.begun.len() > before && world.closings() > 0);
+}
+
+/// Returns a cluster of three whose first node has just been cut off.
+fn one_cut_off() -> World {
+    let mut world = World::new(QUIET, seed());
+    world.found_cluster(3);
+    world.pass(MINUTE * 3);
+    world.cut_off(1);
+    world
+}
+
+#[test]
+fn a_node_that_is_cut_off_visits_at_most_168_times_a_day_and_one_point_while_it_is_served() {
+    for (verdict, points) in [(VisitVerdict::Served, 1), (VisitVerdict::Wait, 3)] {
+        let mut world = one_cut_off();
+        world.apart.as_mut().expect("a node is cut off").verdict = verdict;
+        world.pass(DAY);
+        let apart = world.apart.as_ref().expect("a node is cut off");
+        assert!((130..=168).contains(&apart.visits.len()), "{}", apart.visits.len());
+        let as_expected = apart.visits.iter().filter(|(_, count)| *count == points).count();
+        // The first visits, and those after the node has published a new time period, go to three.
+        assert!(as_expected + 4 >= apart.visits.len(), "{:?}", apart.visits);
+    }
+}
+
+#[test]
+fn no_hsdir_decides_when_a_node_visits_by_the_time_of_its_answer_or_by_giving_none() {
+    let mut world = one_cut_off();
+    world.pass(MINUTE * 10);
+    world.apart.as_mut().expect("a node is cut off").unanswered = usize::MAX;
+    world.pass(MINUTE * 10);
+    let apart = world.apart.as_ref().expect("a node is cut off");
+    assert!(apart.visits.len() >= 18, "{:?}", apart.visits);
+    assert!(!apart.answers.contains(&apart.visits[0].0));
+    for pair in apart.visits.windows(2) {
+        let gap = pair[1].0 - pair[0].0;
+        assert!((SECOND * 50..=MINUTE).contains(&gap) && gap.subsec_nanos() == 0, "{gap:?}");
+    }
+}
+
+/// Returns a cluster of one node, which therefore stays the publisher.
+fn whole_cluster() -> World {
+    let mut world = World::new(QUIET, seed());
+    world.found_cluster(1);
+    world.pass(MINUTE * 3);
+    world
+}
+
+#[test]
+fn the_descriptor_of_an_evicted_node_is_replaced_without_a_visit_also_if_it_arrives_last() {
+    let mut world = whole_cluster();
+    world.publish_unannounced();
+    world.pass(MINUTE * 2);
+    assert!(!world.holds_announced() && !world.counts.contains_key("probe_results"));
+    world.set_watching(true);
+    world.pass(SECOND * 31);
+    assert!(world.holds_announced(), "the node had taken over before its eviction");
+    world.publish_unannounced();
+    world.pass(SECOND * 101);
+    assert!(world.holds_announced(), "its upload has arrived after the cluster's");
+    let before = world.begun.len();
+    world.pass(MINUTE * 10);
+    assert_eq!((world.begun.len(), world.counts.get("visits")), (before, None));
+}
+
+#[test]
+fn an_evicted_node_that_stands_in_for_hours_raises_no_alarm_and_is_replaced_after_the_outage() {
+    let mut world = whole_cluster();
+    let service = Arc::clone(&world.processes[&world.survivor()].service);
+    world.set_ability(SideAbility::Unable);
+    world.set_watching(true);
+    let ends = world.at + HOUR * 2;
+    while world.at < ends {
+        world.publish_unannounced();
+        service.check_requests.add();
+        world.apply_all(|| PublisherEvent::Tick);
+        // This fails if there is an alarm.
+        world.pass(MINUTE * 10);
+    }
+    assert!(world.counts["answers"] > 100 && !world.counts.contains_key("probe_results"));
+    world.publish_unannounced();
+    world.set_ability(SideAbility::Able);
+    world.apply_all(|| PublisherEvent::Tick);
+    world.pass(SECOND * 31);
+    assert!(world.holds_announced());
 }
 
 #[test]

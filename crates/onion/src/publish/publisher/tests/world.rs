@@ -360,9 +360,7 @@ impl World {
             PublisherAction::Announce(announcement) => {
                 self.plan(takes / 100, Happening::Announced(number, announcement));
             }
-            PublisherAction::Probe(probe_request) => {
-                self.plan(takes, Happening::Probed(number, probe_request))
-            }
+            PublisherAction::Probe(request) => self.begin_probe(number, request, takes),
             PublisherAction::Ask(question, id, slot) => {
                 self.plan(takes, Happening::Asked(number, question, id, slot));
             }

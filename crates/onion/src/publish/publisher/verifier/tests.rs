@@ -289,6 +289,19 @@ fn while_a_node_is_silent_a_foreign_descriptor_may_be_its_own_for_an_hour() {
 }
 
 #[test]
+fn a_descriptor_left_by_a_node_that_was_missing_is_no_alarm_but_one_that_displaces_ours_is() {
+    let bench = Bench::new();
+    let mut verifier = Verifier::new(None, None);
+    verifier.set_all_nodes_answer(false);
+    // The node is evicted.
+    verifier.set_all_nodes_answer(true);
+    bench.check(&mut verifier, |question| foreign(question.revision - 1));
+    assert!(verifier.alarm().is_none());
+    bench.check(&mut verifier, |question| foreign(question.revision + 1));
+    assert!(verifier.alarm().is_some());
+}
+
+#[test]
 fn what_the_key_did_not_sign_is_the_hsdirs_own_and_no_alarm() {
     let bench = Bench::new();
     let mut verifier = Verifier::new(None, None);

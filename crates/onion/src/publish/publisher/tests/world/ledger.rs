@@ -14,7 +14,10 @@ use super::{Happening, Kept, MINUTE, World, name, relay};
 use crate::descriptor::hash_ring::live_rings;
 use crate::descriptor::period::Period;
 use crate::probe::take_over::{VisitResult, VisitVerdict};
-use crate::publish::fence::{Announced, Fence, NotAnnounced, Partition, PartitionRole};
+use crate::publish::fence::{
+    Announced, Fence, NotAnnounced, Partition, PartitionRole, SideAbility,
+};
+use crate::publish::history::Digest;
 use crate::publish::hsdir::{Held, HeldDescriptor};
 use crate::publish::publisher::PublisherEvent;
 use crate::publish::publisher::announcement::{Announcement, AnnouncementDone};
@@ -37,8 +40,10 @@ struct Sides {
     alone: BTreeMap<usize, Announcements>,
     /// Whether nothing is taken in.
     refuses: bool,
-    /// Whether the nodes that hear none have no backend.
-    lack_backend: bool,
+    /// Set while the nodes that hear none, or that watch, may have no backend.
+    inability: Option<SideAbility>,
+    /// Whether an evicted node may have taken over.
+    watches: bool,
     /// Whether they know every point that is not theirs as an absent node's.
     have_shared_points: bool,
     /// How often a node has begun to close the points of others.
@@ -117,6 +122,10 @@ pub(in super::super) struct Apart {
     pub(in super::super) verdict: VisitVerdict,
     /// So many answers of HSDirs are lost first.
     pub(in super::super) unanswered: usize,
+    /// When each answer of an HSDir arrives.
+    pub(in super::super) answers: Vec<Duration>,
+    /// When each turn of visits has begun, and the number of points in its first round.
+    pub(in super::super) visits: Vec<(Duration, usize)>,
 }
 
 /// One of the nodes, and its rank.
@@ -150,9 +159,10 @@ impl Fence for Machine {
 
     fn partition(&self) -> Option<Partition> {
         self.0.with(|sides| {
-            let can_serve = !sides.lack_backend;
-            let alone = Partition { role: PartitionRole::Prober, can_serve, port: Some(80) };
-            sides.alone.contains_key(&self.1).then_some(alone)
+            let alone = sides.alone.contains_key(&self.1).then_some(PartitionRole::Prober);
+            let role = alone.or(sides.watches.then_some(PartitionRole::Watcher))?;
+            let ability = sides.inability.unwrap_or(SideAbility::Able);
+            Some(Partition { role, ability, port: Some(80) })
         })
     }
 
@@ -183,9 +193,35 @@ impl World {
         self.ledger.as_ref().expect("there is a cluster").with(|sides| sides.refuses = refuses);
     }
 
-    /// From now on the nodes that are alone have no backend.
-    pub(crate) fn lose_backends(&self) {
-        self.ledger.as_ref().expect("there is a cluster").with(|sides| sides.lack_backend = true);
+    /// From now on the nodes that are alone, or that watch, have this `ability`.
+    pub(crate) fn set_ability(&self, ability: SideAbility) {
+        let ledger = self.ledger.as_ref().expect("there is a cluster");
+        ledger.with(|sides| sides.inability = Some(ability));
+    }
+
+    /// Begins or ends the time in which an evicted node may have taken over.
+    pub(crate) fn set_watching(&mut self, watches: bool) {
+        self.ledger.as_ref().expect("there is a cluster").with(|sides| sides.watches = watches);
+        self.apply_all(|| PublisherEvent::Tick);
+    }
+
+    /// A machine outside the cluster replaces every descriptor.
+    pub(crate) fn publish_unannounced(&mut self) {
+        let digest = Digest::from(u128::from(self.at.as_secs()));
+        for ((_, key), kept) in &mut self.held {
+            *kept = Kept { revision: kept.revision + 1, digest };
+            self.uploaded.insert((*key, kept.revision), (digest, self.at));
+        }
+    }
+
+    /// Whether every HSDir of a live period holds a descriptor that a node has announced.
+    pub(crate) fn holds_announced(&self) -> bool {
+        let ledger = self.ledger.as_ref().expect("there is a cluster");
+        let (_, process) = self.processes.first_key_value().expect("a process runs");
+        let live = process.publisher.periods.blinded_keys();
+        self.held.iter().filter(|((_, key), _)| live.contains(key)).all(|((_, key), kept)| {
+            ledger.with(|sides| sides.common[key].documents.contains(&kept.digest.into()))
+        })
     }
 
     /// From now on the nodes that are alone have the keys of the absent nodes' points.
@@ -216,6 +252,21 @@ impl World {
         }
         self.apply_all(|| PublisherEvent::Tick);
         self.plan_within(Some(MINUTE * 20), Happening::Turn);
+    }
+
+    /// A request of a probe begins, and ends within `takes`.
+    pub(super) fn begin_probe(&mut self, process: usize, request: ProbeRequest, takes: Duration) {
+        // A download has half the time of an upload.
+        let takes = if matches!(request, ProbeRequest::Hsdir { .. }) { takes / 2 } else { takes };
+        if let Some(apart) = &mut self.apart {
+            match &request {
+                ProbeRequest::Hsdir { .. } => apart.answers.push(self.at + takes),
+                ProbeRequest::Visits { request, .. } => {
+                    apart.visits.push((self.at, request.rounds[0].len()));
+                }
+            }
+        }
+        self.plan(takes, Happening::Probed(process, request));
     }
 
     /// An HSDir says what clients get from it.
@@ -323,8 +374,15 @@ impl World {
             permit.withhold(Reason::Alone, None);
             permit.clear(Reason::NotDrawn);
         }
-        self.apart =
-            Some(Apart { alone, until, points, verdict: VisitVerdict::Served, unanswered: 0 });
+        self.apart = Some(Apart {
+            alone,
+            until,
+            points,
+            verdict: VisitVerdict::Served,
+            unanswered: 0,
+            answers: Vec::new(),
+            visits: Vec::new(),
+        });
     }
 
     /// Less than half of the nodes hear no other one any more, and the others go on. Returns the
