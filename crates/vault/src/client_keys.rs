@@ -10,6 +10,8 @@
 //! tor would skip a malformed file with a warning, this module returns an error that names the
 //! cause.
 
+mod entries;
+
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fmt;
@@ -24,6 +26,7 @@ use tor_hscrypto::pk::HsClientDescEncKey;
 use tor_llcrypto::pk::curve25519::{PublicKey, StaticSecret};
 use zeroize::Zeroizing;
 
+pub use self::entries::{ClientEntries, ClientEntry, unheard_removals};
 use crate::limits::{CLIENT_FILE_BYTES_MAX, CLIENTS_MAX};
 use crate::{KeyError, file};
 
@@ -37,20 +40,6 @@ const KEY_CHARS: usize = 52;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct ClientKey(pub [u8; 32]);
-
-/// The most recent addition or removal of each authorized client, by the client's name.
-pub type ClientEntries = BTreeMap<String, ClientEntry>;
-
-/// The addition or removal of a client.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ClientEntry {
-    /// The time of the change, in milliseconds since 1970.
-    pub at_ms: u64,
-    /// Whether this removal also closes all open client circuits of the service.
-    pub disconnects: bool,
-    /// The client's key; `None` after a removal.
-    pub key: Option<ClientKey>,
-}
 
 /// A client's `NAME.auth` file, parsed.
 #[derive(Debug)]

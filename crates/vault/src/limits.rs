@@ -73,6 +73,11 @@ pub const AUTH_LINES_MULTIPLE: usize = 16;
 /// three introduction points, less one `auth-client` line for the service itself. A further client
 /// is refused.
 pub const CLIENTS_MAX: usize = 22 * AUTH_LINES_MULTIPLE - 1;
+/// How many removals of one client's name a node remembers. A node that has missed a removal would
+/// have to remove and add that name this often to outweigh it.
+pub(crate) const CLIENT_REMOVALS_MAX: usize = 16;
+/// The stamp of a client's removal is above the one before it by a random amount up to this.
+pub(crate) const CLIENT_REMOVAL_SPREAD_MS: u64 = 60_000;
 /// Maximum size of a file with a client's key. The key's line has 70 bytes, or 127 with an onion
 /// address.
 pub(crate) const CLIENT_FILE_BYTES_MAX: usize = 1024;

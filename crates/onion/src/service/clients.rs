@@ -7,8 +7,8 @@
 //! whose they are, unless the removal asks to *spare* them.
 //!
 //! The *client list* ([`ClientList`]) is stored in `clients-NAME.json`, and is authoritative. The
-//! client directory is updated to match the list, if the directory is writable. Of two entries with
-//! the same name the later one wins, so nodes that exchange their lists end with the same clients.
+//! client directory is updated to match the list, if the directory is writable. Nodes that exchange
+//! their lists end with the same clients, and a removal wins unless an addition has heard of it.
 //!
 //! A process has one list for each onion address ([`address`]). After a reload, the old and the new
 //! generation of the service share that list.
@@ -22,7 +22,7 @@ use std::path::{Path, PathBuf};
 
 use rustbalance_types::clock;
 use rustbalance_types::{file_version, whole_file};
-use rustbalance_vault::client_keys::{self, ClientEntries, ClientEntry, ClientKey};
+use rustbalance_vault::client_keys::{self, ClientEntries, ClientKey, unheard_removals};
 use serde::{Deserialize, Serialize};
 
 pub use self::generation::ServiceClients;
@@ -115,11 +115,12 @@ impl ClientList {
     /// Authorizes the client `name` with `key`, or removes it if `key` is `None`. With
     /// `disconnects`, all circuits close if the name's previous key loses access.
     fn set(&mut self, name: &str, key: Option<ClientKey>, disconnects: bool) {
-        let now = clock::unix_time().as_millis();
-        // The new entry must be later than the one that it replaces, even if the clock is behind.
-        let earliest_ms = self.entries.get(name).map_or(0, |entry| entry.at_ms.saturating_add(1));
-        let at_ms = u64::try_from(now).unwrap_or(0).max(earliest_ms);
-        self.entries.insert(name.to_owned(), ClientEntry { at_ms, disconnects, key });
+        // `trim` forgets the lowest stamps first, so a slow clock must not give a removal one of
+        // them. No honest stamp is in the upper half, where there may be no room above it.
+        let stamps = self.entries.values().map(|entry| entry.at_ms);
+        let latest_ms = stamps.filter(|at_ms| *at_ms < u64::MAX / 2).max().unwrap_or(0);
+        let entry = self.entries.entry(name.to_owned()).or_default();
+        *entry = entry.changed(key, disconnects, clock::unix_ms().max(latest_ms));
     }
 
     /// Applies the changes of the client directory since it was last read; `files` is its content
@@ -140,16 +141,32 @@ impl ClientList {
         }
     }
 
-    /// Merges another list's entries into this list. For each name, the later entry wins.
+    /// Merges another list's entries into this list.
     fn merge(&mut self, theirs: &ClientEntries) {
-        for (name, entry) in theirs.iter().take(CLIENT_ENTRIES_MAX) {
-            // A removal wins a tie.
-            let rank = |entry: &ClientEntry| (entry.at_ms, entry.key.is_none(), entry.key);
-            if client_keys::is_file_name(name)
-                && self.entries.get(name).map(rank) < Some(rank(entry))
-            {
-                self.entries.insert(name.clone(), *entry);
-            }
+        let mut shut_out = unheard_removals(&self.entries, theirs);
+        shut_out.extend(unheard_removals(theirs, &self.entries));
+        let valid = theirs.iter().filter(|(name, _)| client_keys::is_file_name(name));
+        for (name, entry) in valid.take(CLIENT_ENTRIES_MAX) {
+            let merged = self.entries.get(name).unwrap_or(entry).merged(entry);
+            self.entries.insert(name.clone(), merged);
+        }
+        // A node that had not heard of a removal may have the same key under another name.
+        let copies = self.clients().filter(|(_, key)| shut_out.contains(key));
+        for name in Vec::from_iter(copies.map(|(name, _)| name.clone())) {
+            self.set(&name, None, true);
+        }
+    }
+
+    /// Takes note of the unread files in `directory` whose clients another node has removed, before
+    /// this one has heard of them. The next start would take such a file for a new addition.
+    fn note_removed_files(&mut self, directory: &Path, theirs: &ClientEntries) {
+        let is_removed = |name: &String| {
+            !self.entries.contains_key(name)
+                && theirs.get(name).is_some_and(|entry| entry.key.is_none())
+        };
+        if theirs.keys().any(is_removed) {
+            let files = client_keys::read_directory(directory).unwrap_or_default();
+            self.files.extend(files.into_iter().filter(|(name, _)| is_removed(name)));
         }
     }
 

@@ -113,12 +113,15 @@ impl ClusterVault {
     /// Waits until the nodes on which `onion` is private have stored this node's last change of the
     /// authorized client `name`, or a later change.
     pub async fn confirm_client(&self, onion: &str, name: &str) -> Unconfirmed {
-        let changed_ms = |report: &VaultReport| Some(report.clients.get(onion)?.get(name)?.at_ms);
-        let Some(at_ms) = changed_ms(&self.report(self.me())) else {
+        let own = self.report(self.me());
+        let Some(ours) = own.clients.get(onion).and_then(|entries| entries.get(name)) else {
             return Unconfirmed::default();
         };
         let has_merged = |report: &VaultReport| {
-            !report.clients.contains_key(onion) || changed_ms(report) >= Some(at_ms)
+            let Some(entries) = report.clients.get(onion) else { return true };
+            entries.get(name).is_some_and(|theirs| {
+                theirs.at_ms >= ours.at_ms && (theirs.key.is_none() || theirs.has_heard_of(ours))
+            })
         };
         unconfirmed(self.outcomes(has_merged).await)
     }

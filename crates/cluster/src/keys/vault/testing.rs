@@ -154,7 +154,7 @@ impl TestVault {
         let marker = Name32(rand::random());
         match row {
             "clients" => {
-                let entry = ClientEntry { at_ms, disconnects: false, key: Some(generate().0) };
+                let entry = ClientEntry::default().changed(Some(generate().0), false, at_ms);
                 self.keys.merge_clients("", &[(String::from(marker), entry)].into());
             }
             "eviction" => self.vault.state().record.evict(marker, at_ms),

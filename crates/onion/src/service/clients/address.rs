@@ -164,8 +164,9 @@ impl AddressClients {
     /// merge changes who can read a public service's descriptors, returns [`ClientsError::Off`].
     /// The merge still applies: the error only reports that this node lacks `[service.clients]`.
     pub(crate) fn merge(&mut self, theirs: &ClientEntries) -> Result<(), ClientsError> {
-        if self.directory.is_some() {
+        if let Some(directory) = self.directory.clone() {
             return self.edit(|list| {
+                list.note_removed_files(&directory, theirs);
                 list.merge(theirs);
                 Ok(())
             });

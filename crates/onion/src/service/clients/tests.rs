@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustbalance_types::clock;
-use rustbalance_vault::client_keys::generate;
+use rustbalance_vault::client_keys::{ClientKey, generate};
 
 use super::{CLIENTS_MAX, ClientsError};
 use crate::limits::CLIENT_GRACE_SECONDS;
@@ -52,6 +52,42 @@ fn a_removal_reaches_a_node_with_an_old_copy_of_the_files_and_outlives_a_restart
     second.clients.read(places[1].path()).expect("as a reload does");
     first.clients.merge(&entries(&second)).expect("there is room");
     assert!(names(&first).is_empty());
+}
+
+#[test]
+fn a_removal_holds_against_all_that_a_node_did_before_it_heard_of_it() {
+    let changes: [fn(&Service, &Path, ClientKey); 3] = [
+        |service, _, key| service.clients.add("bob", key).expect("the name is free"),
+        |service, _, key| service.clients.add("robert", key).expect("the name is free"),
+        // The file is read only at the restart.
+        |_, at, key| std::fs::write(at.join("bob.auth"), key.to_string()).expect("there is room"),
+    ];
+    for change in changes {
+        let places = [(); 2].map(|()| tempfile::tempdir().expect("a temporary directory"));
+        let directory = places[1].path().join("clients");
+        std::fs::create_dir(&directory).expect("there is room");
+        let [first, second] = places.each_ref().map(|place| service(place.path()));
+        let key = generate().0;
+        first.clients.add("bob", key).expect("the name is free");
+        first.clients.remove("bob", true).expect("bob is authorized");
+        change(&second, &directory, key);
+        let mut ahead = second.clients.entries().expect("it is private");
+        ahead.values_mut().for_each(|entry| entry.at_ms += 30 * 24 * 3600 * 1000);
+        let send = |from: &Service, to: &Service| {
+            to.clients.merge(&from.clients.entries().expect("it is private")).expect("room");
+        };
+        send(&first, &second);
+        first.clients.merge(&ahead).expect("there is room");
+        assert!(names(&first).is_empty() && names(&second).is_empty());
+        let second = service(places[1].path());
+        send(&second, &first);
+        send(&first, &second);
+        assert!(names(&first).is_empty() && names(&second).is_empty());
+
+        second.clients.add("bob", key).expect("the name is free");
+        send(&second, &first);
+        assert_eq!(names(&first), ["bob"], "this addition has heard of the removal");
+    }
 }
 
 #[test]

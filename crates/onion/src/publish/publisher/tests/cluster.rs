@@ -57,7 +57,7 @@ fn a_lone_survivor_publishes_a_change_of_clients_points_or_settings_within_a_min
     world.pass(MINUTE * 2);
     let survivor = world.survivor();
 
-    let entry = ClientEntry { at_ms: 1, disconnects: false, key: Some(generate().0) };
+    let entry = ClientEntry::default().changed(Some(generate().0), false, 1);
     let service = &world.processes[&survivor].service;
     let _ = service.clients.merge(&[("alice".to_owned(), entry)].into());
     world.apply_all(|| PublisherEvent::Points);

@@ -60,7 +60,7 @@ fn the_descriptor_is_private_before_the_clients_are_known_and_public_once_all_no
     world.pass(MINUTE * 5);
     world.set_terms(ClusterTerms { is_private: Some(true), ..ClusterTerms::default() });
     assert!(world.read_publicly().is_none());
-    let entry = ClientEntry { at_ms: 1, disconnects: false, key: Some(generate().0) };
+    let entry = ClientEntry::default().changed(Some(generate().0), false, 1);
     let _ = world.processes[&0].service.clients.merge(&[("alice".to_owned(), entry)].into());
     world.set_terms(ClusterTerms::default());
     assert!(world.read_publicly().is_none(), "a node that has not reported may have named them");
