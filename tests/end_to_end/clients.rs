@@ -253,7 +253,7 @@ fn a_client_that_is_added_on_one_node_is_known_on_all() {
     let mut nodes = [0, 1].map(|number| Node::start(lab, number, &key, &[], &more));
     agreed(&nodes, "they answer", || nodes.iter().all(|one| one.cluster().is_some()).then_some(()));
     nodes[0].order(&["init"]);
-    nodes[1].order(&["join", nodes[0].order(&["ticket"]).trim()]);
+    nodes[1].order(&["join", nodes[0].order(&["ticket", "--anyone"]).trim()]);
     nodes.iter_mut().for_each(|node| node.service.wait_until_ready());
     let follower = &nodes[usize::from(nodes[0].publishes())].service;
     let line = run(follower, &["client", "add", "alice"]);

@@ -86,6 +86,7 @@ fn is_told(nodes: &[Node], number: usize, text: &str) -> String {
     let reason = || keys(&nodes[number])["reason"].as_str().map(str::to_owned);
     let reason = agreed(nodes, text, || reason().filter(|reason| reason.contains(text)));
     assert_eq!(keys(&nodes[number])["state"], "locked");
+    assert_eq!(run(&nodes[number], &["status", "--ready"]).0, 1);
     reason
 }
 
@@ -446,7 +447,7 @@ fn a_stolen_disk_an_evicted_node_and_one_with_credentials_get_no_master_key() {
     start(lab, &mut nodes[1]);
     agreed(&nodes, "it is out", || nodes[1].cluster().filter(|it| it["role"] == "outside"));
     agreed(&nodes, "it is let in", || {
-        let ticket = nodes[2].order(&["ticket"]);
+        let ticket = nodes[2].order(&["ticket", "--anyone"]);
         (run(&nodes[1], &["cluster", "join", ticket.trim()]).0 == 0).then_some(())
     });
     is_told(&nodes, 1, "the node was evicted");

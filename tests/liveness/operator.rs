@@ -61,8 +61,10 @@ impl Run {
         let joined = self.command(machine, ClusterCommand::Identity).and_then(|identity| {
             let holder = Some(identity);
             let grant = ClusterGrant::Master;
-            let ticket =
-                self.command(issuer, ClusterCommand::Ticket { holder, seconds: 600, grant })?;
+            let ticket = self.command(
+                issuer,
+                ClusterCommand::Ticket { holder, anyone: false, seconds: 600, grant },
+            )?;
             world::with(|world| {
                 orders::excuse(world, machine);
                 world.machines[machine].acquaintances.clear();

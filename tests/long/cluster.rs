@@ -9,6 +9,7 @@ mod liveness;
 mod lost_tor;
 mod mixed;
 mod partition;
+mod restarts;
 pub(crate) mod tutorial;
 
 use std::process::Command;

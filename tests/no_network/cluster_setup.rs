@@ -125,9 +125,52 @@ fn a_join_can_be_repeated_just_after_a_restart_and_not_with_a_foreign_ticket() {
         process = Process::start(&new);
         assert!(does(&new, &line).contains("this node is in the cluster"));
     }
-    does(&new, &format!("cluster join {}", does(&first, "cluster ticket")));
-    let line = format!("cluster join {}", does(&foreign, "cluster ticket"));
+    does(&new, &format!("cluster join {}", does(&first, "cluster ticket --anyone")));
+    let line = format!("cluster join {}", does(&foreign, "cluster ticket --anyone"));
     refuses(&new, &line, "in a cluster already");
+}
+
+#[test]
+fn a_ticket_names_its_machine_unless_it_is_asked_for_anyone() {
+    let first = first_machine("");
+    let _first = found(&first);
+    refuses(&first, "cluster ticket", "--anyone");
+    assert_ne!(run(&first, "cluster ticket --anyone --grant master").code, 0);
+    let both = format!("cluster ticket --anyone --for {}", "ab".repeat(32));
+    assert_eq!(run(&first, &both).code, 2);
+    assert!(does(&first, "cluster ticket --anyone").starts_with("rbt1."));
+}
+
+#[test]
+fn the_only_node_should_not_stop() {
+    let first = first_machine("");
+    let _first = found(&first);
+    refuses(&first, "cluster ok-to-stop", "no other node serves");
+    refuses(&first, "cluster ok-to-stop", "no other node can publish");
+}
+
+#[test]
+fn a_member_makes_no_key_unasked() {
+    let first = first_machine("");
+    let mut process = found(&first);
+    process
+        .wait_for("the membership is stored", |_| fs::read(first.path("state/cluster.json")).ok());
+    let shop = "[[service]]\nname = 'shop'\n[[service.port]]\nvirtual = 80\nhello = true\n";
+    first.configure(&format!("{}\n{shop}", config(&first)));
+    let is_refused = |line: &str| {
+        let answer = run(&first, line);
+        let names_remedy = answer.err.contains("makes none") && answer.err.contains("key new");
+        assert!(answer.code != 0 && names_remedy, "{line}: {answer:?}");
+        assert!(!first.path("state/shop.key").exists(), "{line}");
+    };
+    ["check", "reload", "run --take-over"].into_iter().for_each(is_refused);
+    process.signal(nix::sys::signal::Signal::SIGTERM);
+    process.end();
+    is_refused("run");
+
+    assert_eq!(first.rustbalance(&["key", "new", "state/shop.key"]).code, 0);
+    let _process = Process::start(&first);
+    assert!(does(&first, "status").contains("shop: "));
 }
 
 #[test]
@@ -139,7 +182,7 @@ fn a_join_writes_nothing_where_it_would_lose_or_expose_something() {
     let new = machine(rules);
     let ticket = ticket(&first, &new);
     refuses(&new, &join_line(&ticket), "--location-is-public");
-    refuses(&new, &join_line(&does(&first, "cluster ticket")), "grants keys");
+    refuses(&new, &join_line(&does(&first, "cluster ticket --anyone")), "grants keys");
     refuses(&new, &join_line(&ticket[..ticket.len() - 2]), "altered");
     let join = join_line(&ticket) + " --location-is-public";
     refuses(&machine(""), &join, "reachable_addrs");

@@ -195,9 +195,10 @@ pub fn cluster_by(
     nodes[0].order(&["init"]);
     for (node, grant) in nodes[1..].iter().zip(["credentials", "master"].iter().cycle()) {
         let identity = node.order(&["identity"]);
+        let plain = ["ticket", "--ttl", "1m", "--for", identity.trim()];
         let granted = ["ticket", "--grant", grant, "--for", identity.trim()];
         let ticket = nodes[0].order(match keys {
-            Keys::Copied => &["ticket", "--ttl", "1m"],
+            Keys::Copied => &plain,
             Keys::Granted => &granted,
         });
         node.order(&["join", ticket.trim()]);

@@ -323,7 +323,9 @@ fn start_nodes(name: String, site: &Site, count: usize) -> Result<Subject> {
     let init = || ask(&["cluster", "init", "--config"], &configs[0]).ok();
     rustbalance_lab::wait_until("a cluster is founded", 30, init)?;
     for config in &configs[1..] {
-        let ticket = ask(&["cluster", "ticket", "--config"], &configs[0])?;
+        let identity = ask(&["cluster", "identity", "--config"], config)?;
+        let ticket =
+            ask(&["cluster", "ticket", "--for", identity.trim(), "--config"], &configs[0])?;
         ask(&["cluster", "join", &ticket, "--config"], config)?;
     }
     let mut roots = Vec::new();

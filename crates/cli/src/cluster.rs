@@ -46,14 +46,15 @@ pub(crate) fn run(args: &ClusterArgs) -> ExitCode {
         ClusterSubcommand::Identity { target } => {
             setup::identity(target).unwrap_or_else(|| send(target, &ClusterCommand::Identity, ""))
         }
-        ClusterSubcommand::Ticket { holder, ttl, grant, target } => {
+        ClusterSubcommand::Ticket { holder, anyone, ttl, grant, target } => {
             let grant = match grant {
                 Grant::None => ClusterGrant::None,
                 Grant::Credentials => ClusterGrant::Credentials,
                 Grant::Master => ClusterGrant::Master,
             };
             let seconds = ttl.as_secs();
-            let ticket = ClusterCommand::Ticket { holder: holder.clone(), seconds, grant };
+            let ticket =
+                ClusterCommand::Ticket { holder: holder.clone(), anyone: *anyone, seconds, grant };
             send(target, &ticket, "")
         }
         ClusterSubcommand::Join { ticket, ticket_fd, setup, target } => {
@@ -61,6 +62,9 @@ pub(crate) fn run(args: &ClusterArgs) -> ExitCode {
                 Ok(ticket) => run_join(ticket.trim(), setup, target),
                 Err(error) => fail(EXIT_FAILED, error),
             }
+        }
+        ClusterSubcommand::OkToStop { target } => {
+            send(target, &ClusterCommand::OkToStop, "this node may stop now\n")
         }
         ClusterSubcommand::Leave { target } => {
             send(target, &ClusterCommand::Leave, "this node has left its cluster\n")
@@ -272,7 +276,9 @@ fn format_status(status: &ClusterStatus) -> String {
     let table = node_table(status);
     let unserved = |name: &String| format!("{name}: no published node can serve its visitors\n");
     let unserved: String = status.unserved.iter().map(unserved).collect();
-    state + &unserved + &missing + &lost + &away + &table + &reasons + &format_hydra(&status.hydra)
+    let keys = status.key_warnings.iter().map(|text| format!("warning: {text}\n")).collect();
+    [state, unserved, missing, lost, away, table, reasons, keys, format_hydra(&status.hydra)]
+        .concat()
 }
 
 /// Formats a table of the cluster's nodes.

@@ -13,7 +13,8 @@ use rustbalance_status::view::{
     instance_label, is_stale, service_label, unchecked_text,
 };
 use rustbalance_status::{
-    BackendStatus, ClusterStatus, FullStatus, ServiceState, ServiceStatus, questions, warnings,
+    BackendStatus, ClusterStatus, FullStatus, ServiceState, ServiceStatus, ServingStep, questions,
+    warnings,
 };
 use rustbalance_types::clock;
 
@@ -81,6 +82,13 @@ fn format_readiness(status: &FullStatus) -> String {
             _ => "its descriptor is not on the HSDirs".to_owned(),
         };
         text.push_str(&format!("{}: not ready ({cause})\n", service.name));
+    }
+    // A node that waits for its keys is not ready, although clients may get through.
+    if text.is_empty()
+        && status.serving.step == Some(ServingStep::Key)
+        && let Some(cause) = &status.serving.cause
+    {
+        return format!("not ready (key: {cause})\n");
     }
     text
 }
@@ -408,6 +416,8 @@ mod tests {
         assert_eq!(text(&status), "main: not ready (guards: none answers)\n");
         status["services"][0]["added"] = json!(true);
         assert_eq!(text(&status), "", "an added service does not count");
+        status["serving"] = json!({ "level": "down", "step": "key", "cause": "main: locked" });
+        assert_eq!(text(&status), "not ready (key: main: locked)\n");
     }
 
     #[test]

@@ -23,7 +23,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use rustbalance_cluster::files::identity;
+use rustbalance_cluster::files::{StoredMembership, identity};
 use rustbalance_cluster::keys::vault::{ClusterVault, VaultHost};
 use rustbalance_cluster::member::Host;
 use rustbalance_cluster::membership::Membership;
@@ -32,7 +32,7 @@ use rustbalance_cluster::pace::Pace;
 use rustbalance_cluster::protocol::Arrival;
 use rustbalance_cluster::socket::{self, LinkListener};
 use rustbalance_cluster::ticks;
-use rustbalance_config::{ClusterConfig, ClusterPace};
+use rustbalance_config::{ClusterConfig, ClusterPace, FullConfig};
 use rustbalance_onion::intro_point::authentication::EstablishShared;
 use rustbalance_onion::publish::fence::Fence;
 use rustbalance_policy::roulette::grace::Grace;
@@ -63,6 +63,7 @@ mod disturbance;
 mod fence;
 mod hand_over;
 mod local_node;
+mod ok_to_stop;
 mod peers;
 mod point_recipients;
 mod protections;
@@ -104,6 +105,11 @@ pub fn problem(config: &ClusterConfig) -> Option<String> {
              machine that they see as `advertise`"
         )
     })
+}
+
+/// Whether this machine has founded or joined a cluster. A file that cannot be read counts.
+pub(crate) fn is_member(config: &FullConfig) -> bool {
+    config.cluster.enabled && !matches!(StoredMembership::load(&config.state_dir), Ok(None))
 }
 
 impl Cluster {

@@ -149,7 +149,8 @@ impl Launch {
     ///
     /// Returns before anything is published: await [`Running::ready`] for that. Blocks while it
     /// reads files and opens sealed keys. A service without a key gets a new one, unless the
-    /// configuration names the key's file. `notify` receives each [`Notice`] before this returns.
+    /// configuration names the key's file or the machine is a member of a cluster. `notify`
+    /// receives each [`Notice`] before this returns.
     ///
     /// # Errors
     /// [`Error`]; no service runs then. The checks of the configuration come before the first

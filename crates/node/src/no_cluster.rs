@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use rustbalance_admin::{AdminError, AdminErrorKind, ClusterAnswer, ClusterCommand};
-use rustbalance_config::ClusterConfig;
+use rustbalance_config::{ClusterConfig, FullConfig};
 use rustbalance_onion::intro_point::authentication::EstablishShared;
 use rustbalance_onion::publish::fence::Fence;
 use rustbalance_status::{ClusterStatus, RouletteStatus};
@@ -25,6 +25,11 @@ pub struct Cluster;
 pub fn problem(config: &ClusterConfig) -> Option<String> {
     let text = "[cluster] is enabled, and this program was built without the feature `cluster`";
     config.enabled.then(|| text.to_owned())
+}
+
+/// Returns `false`: there is no cluster.
+pub(crate) fn is_member(_: &FullConfig) -> bool {
+    false
 }
 
 /// Returns `None`: there is no address to bind.

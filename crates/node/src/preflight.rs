@@ -31,7 +31,8 @@ use crate::services::registry::revisions_file;
 use crate::services::{clients, served};
 use crate::{cluster, daemons};
 use rustbalance_config::{
-    CircuitEngine, FullConfig, ServiceConfig, password_problems, trust_group, workload,
+    CircuitEngine, DASHBOARD_SERVICE, FullConfig, ServiceConfig, password_problems, trust_group,
+    workload,
 };
 use rustbalance_host::sizing::turbo_options;
 use rustbalance_link::stream::check_source;
@@ -401,7 +402,7 @@ pub(crate) fn unused_socket_warnings(sockets: &PassedSockets, config: &FullConfi
 
 /// Read the services' existing keys with `unlocker`; the result has `None` for a service without a
 /// key. A key file whose path is in the configuration has to exist. Any other key is generated at
-/// the first start. Nothing is written.
+/// the first start, except on a member of a cluster. Nothing is written.
 ///
 /// # Errors
 /// One problem for each key that cannot be used, that two services share, or that is missing
@@ -457,7 +458,7 @@ pub fn existing_keys(
                 keys.push(Some(found));
             }
             Err(KeyError::Missing { .. }) if service.key_path.is_none() => {
-                match lost_key_problem(config, service) {
+                match lost_key_problem(config, service).or_else(|| unasked_key(config, service)) {
                     Some(text) => fail(Lasts::Always, text),
                     None if needs_room(config, service) => {
                         let path = source.path().display();
@@ -499,6 +500,19 @@ fn privacy_problem(config: &FullConfig, service: &ServiceConfig, key: &Path) -> 
         "{clients}, and RustBalance would serve everybody who knows the address: in \
          [service.clients], name authorized_clients as `directory`, or write `public = true`"
     ))
+}
+
+/// Returns an error message if a member of a cluster would make a key. Each node would make another
+/// one, and none of them sealed. Only the dashboard has an address on each node.
+fn unasked_key(config: &FullConfig, service: &ServiceConfig) -> Option<String> {
+    let makes_key = !service.has_clusters_key && service.settings.name != DASHBOARD_SERVICE;
+    (makes_key && cluster::is_member(config)).then(|| {
+        format!(
+            "it has no key, and a member of a cluster makes none: write key = \"cluster\" to get \
+             it from another node; for a new address, run `rustbalance key new {}` on one node",
+            config.key_file(service).display()
+        )
+    })
 }
 
 /// Returns an error message if a service has no key although the state directory shows that it had

@@ -31,7 +31,8 @@ pub enum FaultScope {
     /// The clients of this virtual port.
     Port(u16),
     /// The clients of this machine's instances, while a remote instance or a slow backend still
-    /// serves. The service is not down, but the local instances leave their clients to others.
+    /// serves, or while memory is short. The service is not down, but the local instances leave
+    /// their clients to others.
     Local,
     /// At most some clients, because another Tor stack or instance still serves. A fault that
     /// clients can cause has this scope too.

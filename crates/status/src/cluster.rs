@@ -57,6 +57,9 @@ pub struct ClusterStatus {
     /// Services whose visitors no published node can serve, by itself or through another node.
     #[serde(default)]
     pub unserved: Vec<String>,
+    /// A sentence for each service whose sealed keys a restart of this node would leave locked.
+    #[serde(default)]
+    pub key_warnings: Vec<String>,
     /// The descriptors that were last published, by any node of the cluster.
     pub published: Vec<ClusterDescriptor>,
     /// The recent changes of the published nodes, oldest first.

@@ -70,7 +70,7 @@ pub struct FullStatus {
     #[serde(default)]
     pub reload: ReloadStatus,
     /// Whether clients can connect to every configured service. A process without configured
-    /// services is ready when it has Tor's directory.
+    /// services is ready when it has Tor's directory. A node of a cluster also needs its keys.
     pub ready: bool,
     /// Whether a new client gets through this process: the worst answer of its configured services.
     pub serving: ServingStatus,

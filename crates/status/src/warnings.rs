@@ -15,5 +15,6 @@ pub fn of_process(status: &FullStatus) -> Vec<String> {
     let protocols = status.network.missing_protocols.as_ref().map(|names| {
         format!("Tor asks for the subprotocols {names}, which this version lacks; upgrade it")
     });
-    files.into_iter().chain(protocols).chain(status.reload.warnings()).collect()
+    let keys = status.cluster.iter().flat_map(|cluster| cluster.key_warnings.iter().cloned());
+    files.into_iter().chain(protocols).chain(keys).chain(status.reload.warnings()).collect()
 }

@@ -171,6 +171,12 @@ impl Unlocker {
         Unlocker { unlock: Mutex::new(None), ..Unlocker::new(Unlock::Prompt) }
     }
 
+    /// Whether the configuration opens sealed files at a start without the operator.
+    pub fn is_unattended(&self) -> bool {
+        let unlock = self.unlock.lock();
+        matches!(*unlock, Some(Unlock::File(_) | Unlock::Identity(_) | Unlock::Credential(_)))
+    }
+
     /// Set the function that asks the operator for a passphrase.
     #[must_use]
     pub fn with_prompt(self, prompt: Prompt) -> Unlocker {

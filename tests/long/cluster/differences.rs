@@ -1,10 +1,13 @@
 //! The manual's steps for changing the configuration of all nodes, and what the status says
 //! meanwhile.
 
+use std::process::Command;
+
 use nix::sys::signal::Signal;
 use rustbalance_lab::{Lab, Size};
 use support::manual::recipe;
 use support::nodes::{Keys, Node, agreed, cluster};
+use support::service::state_dir;
 
 const PAGE: &str = "docs/tasks/cluster.md";
 
@@ -49,7 +52,10 @@ fn a_port_a_backend_and_a_service_are_added_node_by_node() {
     assert_eq!(client.fetch_fresh(onion, 80, "/page").expect("it is served").body, b"Hello");
 
     let table = recipe(PAGE, "Adding a service", &[("127.0.0.1:8081", &backend)]);
-    nodes[0].spec.turbo_lines += &table.replace("key = \"cluster\"", "");
+    let mut key_new = Command::new(support::binary());
+    key_new.args(["key", "new"]).arg(state_dir(&nodes[0].service).join("shop.key"));
+    assert!(key_new.status().expect("the binary was built").success());
+    nodes[0].spec.turbo_lines += &table;
     reload(&lab, &nodes[0]);
     wait_for_difference(&nodes, Some("it lacks service"));
     for at in 1..3 {

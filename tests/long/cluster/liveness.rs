@@ -22,7 +22,7 @@ use super::leads;
 use super::partition::{between, between_ports, drop_packets, sent_by};
 
 /// The tables that `cluster init` writes.
-const TUTORIAL: &str =
+pub(super) const TUTORIAL: &str =
     "[cluster.hydra]\nmode = \"auto\"\nstandby = 1\n[cluster.roulette]\ndraw = \"auto\"\n";
 /// The time between two new visitors, each of which is a C tor process.
 const NEWCOMER_PAUSE: Duration = Duration::from_secs(10);

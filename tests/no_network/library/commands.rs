@@ -56,6 +56,8 @@ async fn a_program_steers_members_clients_and_keys() -> Result<(), Error> {
     a.refound_cluster().await.expect_err("the cluster is not lost");
     b.join_cluster("nonsense").await.expect_err("this is no ticket");
     assert_eq!(a.set_roulette(RouletteLevel::Panic).await?.len(), 1, "one node is too few");
+    let error = a.ok_to_stop().await.expect_err("no other node has the key");
+    assert!(error.to_string().contains("the last open key"), "{error}");
     admit(&a, &b).await?;
     admit(&a, &c).await?;
     wait_for(&c, |event| matches!(event, Event::Roulette { level: RouletteLevel::Panic, .. }))

@@ -18,9 +18,12 @@ pub enum ClusterCommand {
     Identity,
     /// Make a ticket that lets another node in.
     Ticket {
-        /// The identity of the only node that may use the ticket; by default any node may.
+        /// The identity of the only node that may use the ticket.
         #[serde(default)]
         holder: Option<String>,
+        /// In place of `holder`: any machine that has the ticket may use it.
+        #[serde(default)]
+        anyone: bool,
         /// The ticket's lifetime.
         seconds: u64,
         /// The kind of keys that the node gets for the services.
@@ -33,6 +36,9 @@ pub enum ClusterCommand {
         #[cfg_attr(feature = "admin", schema(value_type = String))]
         ticket: SecretText,
     },
+    /// Succeed if this node may stop now, and otherwise fail with the reasons. Changes nothing.
+    #[serde(rename = "ok-to-stop")]
+    OkToStop,
     /// Remove this node from the cluster.
     Leave,
     /// Remove another node from the cluster.

@@ -144,6 +144,7 @@ pub(crate) struct JoinArgs {
         rustbalance cluster ticket --grant master --for IDENTITY  on the first machine\n  \
         rustbalance cluster join TICKET --listen 10.0.0.2:7400    on the fresh machine\n  \
         rustbalance cluster status\n  \
+        rustbalance cluster ok-to-stop && systemctl restart rustbalance\n  \
         rustbalance cluster roulette calm\n  \
         rustbalance cluster swap node-b\n  \
         rustbalance cluster approve 3f2a-91c4-07be-55d0-a8e1\n  \
@@ -196,6 +197,11 @@ pub(crate) enum ClusterSubcommand {
         #[arg(long = "for", value_name = "IDENTITY", value_parser = parse_identity)]
         holder: Option<String>,
 
+        /// In place of --for: any machine that gets hold of the ticket may join, and then learns
+        /// all nodes, answers clients, and may evict nodes
+        #[arg(long, conflicts_with = "holder")]
+        anyone: bool,
+
         /// How long the ticket is valid, an hour at most
         #[arg(long, value_name = "TIME", default_value = "10m", value_parser = parse_ttl)]
         ttl: Duration,
@@ -232,6 +238,16 @@ pub(crate) enum ClusterSubcommand {
         #[command(flatten)]
         setup: JoinArgs,
 
+        /// Which running service is meant.
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Ask whether this node may stop or restart now
+    ///
+    /// Exits with 0 if the other nodes would serve and publish without it, and would give it its
+    /// sealed keys back. Otherwise prints each reason with its remedy, and exits with 1. The answer
+    /// holds for one node at a time.
+    OkToStop {
         /// Which running service is meant.
         #[command(flatten)]
         target: Target,

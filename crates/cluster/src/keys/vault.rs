@@ -32,6 +32,7 @@ mod grant_holders;
 mod grant_terms;
 mod locks;
 pub mod record;
+mod restart;
 pub mod storage;
 #[cfg(test)]
 pub(crate) mod testing;
@@ -56,6 +57,7 @@ use tokio::task::{AbortHandle, JoinSet};
 
 pub use self::commands::{CommandResults, LockOrWipe};
 use self::record::VaultRecord;
+pub use self::restart::KeysRisk;
 use crate::command::Name32;
 use crate::files::{MembershipFile, StoredMembership};
 use crate::keys::{Handed, NotGiven};

@@ -61,6 +61,9 @@ pub(crate) struct VaultReport {
     pub(crate) request: Option<VaultKeyRequest>,
     /// Why the sender of this report refuses the receiver's key request.
     pub(crate) refusal: Option<KeysRefusal>,
+    /// How the sender would answer the receiver's request for keys after a restart.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) next_answers: NextAnswers,
     /// The keys that the node can hand on, by onion address.
     pub(crate) held: BTreeMap<String, HeldKeys>,
     /// The machines that the node counts as its cluster.
@@ -75,6 +78,9 @@ pub(crate) struct VaultReport {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) lifted: Option<BTreeSet<u64>>,
 }
+
+/// Whether a node would send its keys without the operator's approval, by onion address.
+pub(crate) type NextAnswers = BTreeMap<String, Result<(), KeysRefusal>>;
 
 /// The state of a node's disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

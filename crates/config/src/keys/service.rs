@@ -33,7 +33,8 @@ table! {
         /// File of the master key: tor's hs_ed25519_secret_key or PKCS#8 PEM, mode 0600, where no
         /// other user can write to any directory on the way; or a secret that systemd, Kubernetes
         /// or Docker mounts. A file that is named here must exist. By default it is made at the
-        /// first start. Any machine with this file can serve the address: keep a copy offline.
+        /// first start, except on a member of a cluster. Any machine with this file can serve the
+        /// address: keep a copy offline.
         ///
         /// `"cluster"`: another node of the [cluster](docs/tutorials/cluster.md) gives the key, and
         /// with it the address, when this one joins. Until then the service does not run.

@@ -133,7 +133,10 @@ impl LocalNode {
             },
             ClusterCommand::Refound => self.membership.refound_cluster().await.map(|()| None)?,
             ClusterCommand::Identity => Some(String::from(self.membership.identity())),
-            ClusterCommand::Ticket { holder, seconds, grant } => {
+            ClusterCommand::Ticket { holder, anyone, seconds, grant } => {
+                if holder.is_some() == anyone {
+                    return Err(ClusterCommandError::TicketHolder);
+                }
                 let holder = holder.map(Name32::try_from).transpose();
                 let holder = holder.map_err(CommandError::NoIdentity)?;
                 let lifetime = Duration::from_secs(seconds);
@@ -145,6 +148,7 @@ impl LocalNode {
                 (!lines.is_empty())
                     .then(|| format!("this node is in the cluster\n{}", lines.join("\n")))
             }
+            ClusterCommand::OkToStop => self.ok_to_stop().await.map(|()| None)?,
             ClusterCommand::Leave => self.leave().await?,
             ClusterCommand::Evict { node } => self.evict(&node).await?,
             ClusterCommand::Swap { node } => self.swap(&node).await.map(|()| None)?,

@@ -5,15 +5,24 @@
 //! serving until the HSDirs have descriptors with another node. If they have those already,
 //! it takes no further client, since its end could cut that client's streams.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use rustbalance_cluster::protocol::Served;
+use rustbalance_cluster::command::MemberId;
+use rustbalance_cluster::member::Serves;
 use rustbalance_runtime as runtime;
 
 use super::Cluster;
 use super::local_node::{LocalNode, POLL};
 use crate::services::registry::ServiceShared;
+
+/// Whether one of the `peers` serves every port of an onion address.
+pub(super) fn has_other_server(peers: &BTreeMap<MemberId, Serves>, onion: &str) -> bool {
+    let mut services = peers.values().flat_map(|list| list.iter());
+    services
+        .any(|served| served.onion == onion && served.percent == 100 && !served.points.is_empty())
+}
 
 impl Cluster {
     /// Whether each service of this node has another node that serves every port.
@@ -21,12 +30,8 @@ impl Cluster {
         let Some(local_node) = &self.0 else { return false };
         let Ok(node) = local_node.membership.node() else { return false };
         let peers = node.live_peers();
-        local_node.configured_services().iter().all(|service| {
-            let serves = |served: &Served| {
-                served.onion == service.onion && served.percent == 100 && !served.points.is_empty()
-            };
-            peers.values().any(|list| list.iter().any(serves))
-        })
+        let services = local_node.configured_services();
+        services.iter().all(|service| has_other_server(&peers, &service.onion))
     }
 
     /// Waits until clients find another node, or no other node can serve them. Has no timeout.

@@ -17,6 +17,13 @@ pub(super) enum ClusterCommandError {
         .warning.as_ref().map(|text| format!("; {text}")).unwrap_or_default()
     )]
     NotStored { effect: String, nodes: String, warning: Option<String> },
+    #[error("this node should not stop now:\n  {}", .0.join("\n  "))]
+    NotOkToStop(Vec<String>),
+    #[error(
+        "a ticket names its machine: give --for IDENTITY (`holder`), which `rustbalance cluster \
+         identity` prints there; or else --anyone (`anyone`), with which any holder can join"
+    )]
+    TicketHolder,
 }
 
 impl LocalNode {

@@ -155,6 +155,9 @@ impl LocalNode {
             MembershipStage::Member(node) => (member_role(node), Some(Arc::clone(node))),
         };
         status.role = role;
+        if role != NodeRole::Outside {
+            status.key_warnings = self.key_warnings();
+        }
         if role == NodeRole::Island && member.is_none() {
             status.remembered = self.membership.remembered_names();
         }

@@ -82,10 +82,7 @@ pub fn check(
     let consensus = stacks.consensus_times();
     faults.extend(consensus.and_then(|times| consensus_fault(times, clock::wall(), clock_error())));
     faults.extend(ports.iter().filter_map(|(port, state)| port_fault(service, *port, *state)));
-    if overload.is_short() {
-        let cause = "memory is short, so new clients are refused: raise memory_max";
-        faults.push(fault(ServingStep::Memory, FaultScope::All, cause));
-    }
+    faults.extend(overload.is_short().then(memory_fault));
     let ports = ports.into_iter().map(|(port, _)| port).collect();
     let mut state = service.serving.lock();
     state.note(faults, ports, clock::now(), clock::wall());
@@ -100,6 +97,13 @@ pub(crate) fn lacks_directory(service: &ServiceShared, publisher: &PublisherStat
 
 fn fault(step: ServingStep, scope: FaultScope, cause: impl Into<String>) -> ServingFault {
     ServingFault { step, scope, cause: cause.into() }
+}
+
+/// Clients can fill the memory, so this fault moves clients to other nodes, but leaves the process
+/// ready.
+fn memory_fault() -> ServingFault {
+    let cause = "memory is short, so new clients are refused: raise memory_max";
+    fault(ServingStep::Memory, FaultScope::Local, cause)
 }
 
 /// Returns the fault of an expired consensus. It only changes the report: publishing goes on, since
@@ -212,7 +216,21 @@ fn port_fault(
 
 #[cfg(test)]
 mod tests {
+    use rustbalance_status::ServingLevel;
+
     use super::{ClockError, ConsensusTimes, Duration, FaultScope, SystemTime, consensus_fault};
+    use super::{ServingState, ServingStep, clock, memory_fault};
+
+    #[test]
+    fn clients_that_fill_the_memory_move_to_other_nodes_and_change_no_readiness() {
+        let mut state = ServingState::default();
+        for minutes in 0..2 {
+            let now = clock::now() + Duration::from_secs(60 * minutes);
+            state.note(vec![memory_fault()], vec![80], now, clock::wall());
+            assert_eq!(state.level(), ServingLevel::Degraded);
+        }
+        assert!(state.has_lasted(ServingStep::Memory));
+    }
 
     #[test]
     fn an_expired_consensus_degrades_until_the_period_turns_and_then_stops_all() {

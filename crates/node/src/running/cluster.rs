@@ -54,7 +54,8 @@ impl Running {
         lifetime: Duration,
     ) -> Result<SecretText, Error> {
         let holder = Some(identity.to_owned());
-        let command = ClusterCommand::Ticket { holder, seconds: lifetime.as_secs(), grant };
+        let seconds = lifetime.as_secs();
+        let command = ClusterCommand::Ticket { holder, anyone: false, seconds, grant };
         Ok(SecretText::new(self.command_cluster(command).await?.unwrap_or_default()))
     }
 
@@ -66,6 +67,15 @@ impl Running {
     pub async fn join_cluster(&self, ticket: &str) -> Result<(), Error> {
         let ticket = SecretText::new(ticket.trim().to_owned());
         self.command_cluster(ClusterCommand::Join { ticket }).await.map(drop)
+    }
+
+    /// Check that this node may stop now: the other nodes would serve and publish without it, and
+    /// would give it its keys back. The answer holds for one node at a time.
+    ///
+    /// # Errors
+    /// If the node should not stop, with each reason and its remedy.
+    pub async fn ok_to_stop(&self) -> Result<(), Error> {
+        self.command_cluster(ClusterCommand::OkToStop).await.map(drop)
     }
 
     /// Take this node out of its cluster for good. A notice names the nodes that were not reached.

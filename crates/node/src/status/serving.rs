@@ -4,7 +4,9 @@
 
 use std::cmp::Reverse;
 
-use rustbalance_status::{FullStatus, ServingLevel, ServingStatus, ServingStep};
+use rustbalance_status::{
+    FullStatus, KeysState, ServiceStatus, ServingLevel, ServingStatus, ServingStep,
+};
 use rustbalance_tor::network::unreachable;
 
 use crate::cores::Cores;
@@ -74,10 +76,23 @@ fn of_process(status: &FullStatus, components: &Components) -> ServingStatus {
         let waiting_for = components.bootstrap.waiting_for();
         return waiting_for.map_or_else(up, |cause| down(ServingStep::Directory, cause));
     };
+    // Such a node may still serve the clients of descriptors that another node publishes.
+    if status.cluster.is_some()
+        && worst.serving.serves()
+        && let Some(cause) = status.services.iter().find_map(awaited_keys)
+    {
+        return down(ServingStep::Key, cause);
+    }
     let mut answer = worst.serving.clone();
     answer.ports.clear();
     answer.cause = answer.cause.map(|cause| format!("{}: {cause}", worst.name));
     answer
+}
+
+/// Returns why a node has no keys of a service that it could sign with, if so.
+fn awaited_keys(service: &ServiceStatus) -> Option<String> {
+    let reason = service.vault.reason.as_deref().unwrap_or("this node waits for its keys");
+    (service.vault.state != KeysState::Open).then(|| format!("{}: {reason}", service.name))
 }
 
 fn of_stack(stacks: &Stacks, number: u16) -> ServingStatus {

@@ -86,7 +86,9 @@ impl<'a> Nodes<'a> {
             nodes.iter().try_for_each(|node| retry(|| node.status()).map(drop))?;
             retry(|| nodes[0].command(&["cluster", "init"]))?;
             for node in &nodes[1..] {
-                node.command(&["cluster", "join", &nodes[0].command(&["cluster", "ticket"])?])?;
+                let identity = node.command(&["cluster", "identity"])?;
+                let ticket = nodes[0].command(&["cluster", "ticket", "--for", identity.trim()])?;
+                node.command(&["cluster", "join", &ticket])?;
             }
         }
         nodes.iter().try_for_each(|node| node.wait_for(READY, 0))?;

@@ -34,8 +34,8 @@ use crate::limits::{
 };
 use crate::link::LinkError;
 use crate::protocol::vault::{
-    DiskReport, GrantTerms, HandOver, KeysRefusal, SealedKeys, StoredKeys, VaultCall,
-    VaultKeyRequest, VaultReport, WriteState,
+    DiskReport, GrantTerms, HandOver, SealedKeys, StoredKeys, VaultCall, VaultKeyRequest,
+    VaultReport, WriteState,
 };
 use crate::protocol::{OLD_RELEASE, Request};
 use crate::raft::Peer;
@@ -88,6 +88,7 @@ impl ClusterVault {
                 .collect(),
             request: state.request.as_ref().map(|(request, _)| request.clone()),
             refusal: state.peers.get(&machine).and_then(|peer| peer.refusal),
+            next_answers: state.next_answers(machine, &services, is_strict),
             held: services.iter().map(held).collect(),
             known: record.known.clone(),
             disk: DiskReport { keys: StoredKeys::None, write },
@@ -537,7 +538,7 @@ impl VaultState {
     ) -> bool {
         let Some(request) = &theirs.request else { return false };
         let address = theirs.address;
-        let Some(peer) = self.peers.get_mut(&machine) else { return false };
+        let Some(peer) = self.peers.get(&machine) else { return false };
         let now = clock::boot_time();
         // The code identifies the request. The operator enters it to approve the request.
         let code = request.code(machine, address);
@@ -552,9 +553,7 @@ impl VaultState {
             let has_master = service.master().is_some();
             let kind = if has_master { request.wanted[onion] } else { KeysKind::Credentials };
             let applicant = Applicant { machine, address, onion, kind };
-            match self.record.check_request(applicant, is_strict) {
-                // This is the last check of `check_request`, so all others have passed.
-                Err(KeysRefusal::Uninformed) if self.vouched.covers(service) => true,
+            match self.check_applicant(applicant, service, is_strict) {
                 Err(refusal) if !(is_approved && refusal.is_lifted_by_approval()) => {
                     refused = Some(refusal);
                     false
@@ -562,6 +561,7 @@ impl VaultState {
                 _ => true,
             }
         });
+        let Some(peer) = self.peers.get_mut(&machine) else { return false };
         if refused != peer.refusal
             && let Some(refusal) = refused
         {

@@ -15,7 +15,7 @@ use rustbalance_vault::{Credentials, KeysKind, Locked, MasterKey, ServiceKeys, W
 use tempfile::TempDir;
 use zeroize::Zeroizing;
 
-use super::{ClusterVault, LocalKeys, LocalService, LockOrWipe, VaultHost};
+use super::{ClusterVault, KeysRisk, LocalKeys, LocalService, LockOrWipe, VaultHost};
 use crate::command::Name32;
 use crate::files::StoredMembership;
 use crate::keys::{Handed, NotGiven};
@@ -405,6 +405,30 @@ fn a_start_waits_for_the_best_keys_that_can_come_and_never_for_ever() {
     nodes[2].restart();
     call_all(&nodes);
     assert!(nodes.iter().all(|node| !node.expects_keys(0)), "no node has keys");
+}
+
+#[test]
+fn a_node_knows_before_a_restart_whether_its_keys_would_come_back() {
+    let master = MasterKey::generate();
+    let risk = |node: &TestNode| {
+        node.vault.restart_risk(&node.keys.local_services()[0], &node.vault.known_machines())
+    };
+    let mut nodes = cluster(&master);
+    call_all(&nodes);
+    assert_eq!(nodes.each_ref().map(risk), [Some(KeysRisk::LastOpen), None, None]);
+    nodes[1].keys.set(copy_of(&master));
+    nodes[1].poll();
+    call_all(&nodes);
+    assert_eq!(nodes.each_ref().map(risk), [None, None, None]);
+
+    // The third node is dead, and the second one has stood still.
+    nodes[1].vault.state().forget_reports();
+    call_all(&nodes[..2]);
+    assert_eq!(risk(&nodes[0]), Some(KeysRisk::Uninformed("node-2".to_owned())));
+    nodes[0].restart();
+    call_all(&nodes[..2]);
+    assert_eq!(risk(&nodes[0]), Some(KeysRisk::Locked));
+    assert_eq!(risk(&nodes[1]), Some(KeysRisk::LastOpen));
 }
 
 #[test]
