@@ -4,7 +4,6 @@
 mod defences;
 mod demo;
 mod differences;
-mod evictions;
 mod liveness;
 mod lost_tor;
 mod mixed;

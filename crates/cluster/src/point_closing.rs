@@ -81,8 +81,8 @@ pub(crate) struct PeerPresence {
 pub(crate) struct ClosingView {
     pub(crate) me: Name32,
     pub(crate) role: ClosingRole,
-    /// Whether this machine is in rediscovery, and so knows no members.
-    pub(crate) is_alone: bool,
+    /// The number of the cluster's machines; `None` in rediscovery, where no members are known.
+    pub(crate) machines: Option<usize>,
     /// The other members, by machine.
     pub(crate) peers: BTreeMap<Name32, PeerPresence>,
     /// The IDs of the points that HSDirs have accepted from a member that still answers. Empty
@@ -241,7 +241,7 @@ impl OwnerRecord {
     /// Begins or ends the absence.
     fn follow_presence(&mut self, owner: Name32, view: &ClosingView, now: Instant) {
         let peer = view.peers.get(&owner);
-        let has_left = peer.is_none() && !view.is_alone;
+        let has_left = peer.is_none() && view.machines.is_some();
         if let Some(heard_at) = peer.and_then(|peer| now.checked_sub(peer.silence?)) {
             self.heard_at = heard_at;
         }
@@ -281,12 +281,12 @@ impl OwnerRecord {
             is_first &= view.me < *machine || !report.offers.contains(&owner);
             votes += usize::from(report.absent.contains(&owner));
         }
-        let machines = 1 + view.peers.len() + usize::from(!view.peers.contains_key(&owner));
         if !view.accepted.is_empty() {
             absence.is_replaced =
                 !self.points.iter().any(|point| view.accepted.contains(&point.id));
         }
-        let is_agreed = 2 * votes > machines || self.offline_since.is_some();
+        let is_majority = view.machines.is_some_and(|machines| 2 * votes > machines);
+        let is_agreed = is_majority || self.offline_since.is_some();
         absence.is_confirmed &= view.role != ClosingRole::Unable;
         absence.is_closing = absence.is_confirmed || (is_first && absence.is_replaced && is_agreed);
     }

@@ -3,6 +3,7 @@
 //! new and returning visitors were lost.
 
 mod backends;
+mod evictions;
 
 use std::cell::Cell;
 use std::net::SocketAddr;

@@ -109,7 +109,7 @@ impl Member {
         let mut view = ClosingView {
             me,
             role,
-            is_alone: false,
+            machines: Some(self.known_machines().len()),
             peers: BTreeMap::new(),
             accepted: BTreeSet::new(),
         };
@@ -130,10 +130,6 @@ impl Member {
                 };
                 view.peers.insert(member.machine, peer);
             }
-        }
-        // They count against a majority.
-        for lost in self.current().lost() {
-            view.peers.entry(lost.machine).or_default();
         }
         view
     }

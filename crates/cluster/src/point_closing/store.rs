@@ -48,7 +48,7 @@ impl SharedPoints {
         let view = |_: &str, role| ClosingView {
             me,
             role,
-            is_alone: true,
+            machines: None,
             peers: BTreeMap::new(),
             accepted: BTreeSet::new(),
         };

@@ -87,7 +87,13 @@ impl Survivors {
             peers.insert(OWNER, PeerPresence { silence, is_leaving, is_offline, report: None });
         }
         let accepted = self.accepted.clone();
-        ClosingView { me: machine(me), role: self.all[me].role, is_alone: false, peers, accepted }
+        ClosingView {
+            me: machine(me),
+            role: self.all[me].role,
+            machines: Some(self.all.len() + 1),
+            peers,
+            accepted,
+        }
     }
 
     /// Lets time pass. Returns each survivor's number of attempts since the start.
@@ -228,7 +234,7 @@ fn a_list_of_points_is_bounded_and_a_point_has_one_attempt_at_a_time() {
 fn a_lone_machine_keeps_the_points_and_closes_them_only_once_its_visits_confirm_the_absence() {
     let start = clock::now();
     let (role, peers, accepted) = (ClosingRole::Published, BTreeMap::new(), BTreeSet::new());
-    let alone = ClosingView { me: machine(1), role, is_alone: true, peers, accepted };
+    let alone = ClosingView { me: machine(1), role, machines: None, peers, accepted };
     let mut closing = PointClosing::default();
     closing.poll(&alone, start);
     closing.set_points(OWNER, vec![point(7, 1, start)], start);

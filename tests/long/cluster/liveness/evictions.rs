@@ -1,12 +1,14 @@
 //! An eviction holds, whichever node has missed it.
 
 use nix::sys::signal::Signal;
+use rustbalance_lab::open_loop::fetch_page;
 use rustbalance_lab::{Lab, Size, wait_until};
+use rustbalance_types::clock;
 use support::nodes::{Keys, NAMES, Node, agreed, cluster, fetch, taken};
 use support::service::{Service, Spec};
 
-use super::liveness::{DrawnCluster, RECOVERY_SECONDS_MAX};
-use super::partition::{between, between_ports, drop_packets, sent_by};
+use super::{DrawnCluster, RECOVERY_SECONDS_MAX};
+use crate::cluster::partition::{between, between_ports, drop_packets, sent_by};
 
 fn has_role(node: &Node, role: &str) -> Option<()> {
     (node.cluster()?["role"] == role).then_some(())
@@ -76,11 +78,21 @@ fn let_an_evicted_node_take_over(cluster: &DrawnCluster) -> usize {
     evicted
 }
 
+/// Switches a node off, repairs everything else, and waits until a new visitor is served.
+fn recovers_without(cluster: &DrawnCluster, evicted: usize) {
+    let began = clock::now();
+    cluster.cut_power(&[evicted]);
+    let is_served = || fetch_page(&cluster.newcomer(), &cluster.onion).ok();
+    wait_until("a new visitor is served", RECOVERY_SECONDS_MAX, is_served)
+        .unwrap_or_else(|error| panic!("{error}\n{}", cluster.logs()));
+    println!("served again after {:.0?}", clock::since(began));
+}
+
 #[test]
 fn an_evicted_node_that_has_taken_over_is_switched_off() {
     let Some(cluster) = DrawnCluster::of(3) else { return };
     let evicted = let_an_evicted_node_take_over(&cluster);
-    cluster.serves_new_visitors_after(|| cluster.cut_power(&[evicted]));
+    recovers_without(&cluster, evicted);
 }
 
 #[test]
@@ -90,5 +102,5 @@ fn an_evicted_node_that_has_taken_over_leaves_when_the_partition_heals() {
     drop_packets(&[]);
     let nodes = &cluster.nodes;
     agreed(nodes, "the evicted node is outside", || has_role(&nodes[evicted], "outside"));
-    cluster.serves_new_visitors_after(|| cluster.cut_power(&[evicted]));
+    recovers_without(&cluster, evicted);
 }
