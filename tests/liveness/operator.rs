@@ -180,21 +180,21 @@ impl Run {
     }
 
     fn await_permission_to_stop(&mut self, machine: usize) -> bool {
-        let mut answer = self.may_stop(machine);
+        let mut answer = self.command(machine, ClusterCommand::OkToStop);
         for _ in 0..PATIENCE_SECONDS {
             if answer.is_ok() {
                 break;
             }
             self.pass(1);
-            answer = self.may_stop(machine);
+            answer = self.command(machine, ClusterCommand::OkToStop);
         }
-        tell(machine, "may it stop", &answer);
+        tell(machine, "cluster ok-to-stop", &answer);
         answer.is_ok()
     }
 
-    /// The manual asks only that the node has reported that it is ready.
-    fn may_stop(&mut self, machine: usize) -> Result<String, String> {
-        let is_ready = !on(machine, |process| process.cluster.delays_start());
-        is_ready.then(String::new).ok_or_else(|| "not ready".to_owned())
+    /// Whether `cluster status` fails on `machine`, because no published node can serve.
+    pub(crate) fn reports_unserved(&self, machine: usize) -> bool {
+        let status = on(machine, |process| process.cluster.status());
+        status.is_some_and(|status| !status.unserved.is_empty())
     }
 }

@@ -74,8 +74,14 @@ fn neither_upgrades_nor_the_loss_of_all_backends_publish_a_standby() {
         run.demand_no_loss(began_at);
         run.all().for_each(|machine| run.inject(machine, Fault::Backend));
         run.pass(45);
+        if !run.all().all(|machine| run.reports_unserved(machine)) {
+            run.fail("`cluster status` succeeds although no node can serve");
+        }
         run.all().for_each(|machine| run.repair(machine, Fault::Backend));
         run.pass(30);
+        if run.all().any(|machine| run.reports_unserved(machine)) {
+            run.fail("`cluster status` fails although all nodes serve");
+        }
         demand_only(run, before, &listed);
     });
 }
