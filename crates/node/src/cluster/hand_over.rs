@@ -11,17 +11,22 @@ use std::sync::atomic::Ordering;
 
 use rustbalance_cluster::command::MemberId;
 use rustbalance_cluster::member::Serves;
+use rustbalance_cluster::protocol::Served;
 use rustbalance_runtime as runtime;
 
 use super::Cluster;
 use super::local_node::{LocalNode, POLL};
 use crate::services::registry::ServiceShared;
 
-/// Whether one of the `peers` serves every port of an onion address.
-pub(super) fn has_other_server(peers: &BTreeMap<MemberId, Serves>, onion: &str) -> bool {
-    let mut services = peers.values().flat_map(|list| list.iter());
-    services
-        .any(|served| served.onion == onion && served.percent == 100 && !served.points.is_empty())
+/// Returns the reports of those `peers` that serve every port of an onion address.
+pub(super) fn other_servers<'a>(
+    peers: &'a BTreeMap<MemberId, Serves>,
+    onion: &'a str,
+) -> impl Iterator<Item = &'a Served> {
+    let services = peers.values().flat_map(|list| list.iter());
+    services.filter(move |served| {
+        served.onion == onion && served.percent == 100 && !served.points.is_empty()
+    })
 }
 
 impl Cluster {
@@ -31,7 +36,7 @@ impl Cluster {
         let Ok(node) = local_node.membership.node() else { return false };
         let peers = node.live_peers();
         let services = local_node.configured_services();
-        services.iter().all(|service| has_other_server(&peers, &service.onion))
+        services.iter().all(|service| other_servers(&peers, &service.onion).next().is_some())
     }
 
     /// Waits until clients find another node, or no other node can serve them. Has no timeout.

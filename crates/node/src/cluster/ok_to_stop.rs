@@ -10,7 +10,7 @@ use rustbalance_cluster::protocol::Unable;
 use rustbalance_cluster::protocol::vault::WriteState;
 use rustbalance_status::KeyOnDisk;
 
-use super::hand_over::has_other_server;
+use super::hand_over::other_servers;
 use super::local_node::LocalNode;
 use super::removals::ClusterCommandError;
 
@@ -93,7 +93,9 @@ impl LocalNode {
         let mut peers = node.live_peers();
         peers.retain(|id, _| members.contains_key(id));
         let mut services = self.configured_services();
-        services.retain(|service| !has_other_server(&peers, &service.onion));
+        services.retain(|service| {
+            !other_servers(&peers, &service.onion).any(|served| served.standing.serves())
+        });
         let names = services.iter().map(|service| service.name().to_owned());
         let mut obstacles = Vec::from_iter(names.map(Obstacle::NoServer));
         let mut reports = members.keys().map(|id| node.report(*id));
