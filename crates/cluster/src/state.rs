@@ -353,7 +353,6 @@ impl State {
         if self.members.len() - existing.len() >= CLUSTER_MEMBERS_MAX {
             return Err(Rejection::Full);
         }
-        let has_ticket = ticket.is_some();
         match ticket {
             Some(ticket) if self.was_evicted_after(machine, ticket.after) => {
                 return Err(Rejection::TicketTooOld);
@@ -364,15 +363,7 @@ impl State {
         }
         // From here on nothing fails.
         existing.into_iter().for_each(|id| self.remove(id));
-        // A lost machine that was reinstalled joins with a ticket and a new identity. Recognize it
-        // by its name, if that name is unambiguous.
-        let mut others = self.members.values();
-        let is_reinstalled = has_ticket
-            && self.lost.iter().filter(|lost| lost.name == member.name).count() == 1
-            && others.all(|other| other.name != member.name);
-        self.lost.retain(|lost| {
-            lost.machine != machine && !(is_reinstalled && lost.name == member.name)
-        });
+        self.lost.retain(|lost| lost.machine != machine);
         self.known.retain(|known| *known != machine);
         self.known.push_back(machine);
         if self.known.len() > CLUSTER_MACHINES_MAX {

@@ -72,8 +72,8 @@ pub struct Ticket {
     /// this index cannot use the ticket.
     #[serde(default)]
     pub after: u64,
-    /// The evictions of `holder` that the signer had heard of. Without this list, the ticket lifts
-    /// those that the admitting member has heard of.
+    /// The evictions of `holder` that the signer had heard of. A ticket of 0.5.0 has no list, and
+    /// lifts those that the admitting member has heard of.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) lifts: Option<BTreeSet<EvictionId>>,
     /// Locks and wipes up to this timestamp do not apply to the new machine.
@@ -108,7 +108,8 @@ pub enum TicketError {
     /// The machine that presents the ticket was evicted after the ticket was made.
     #[error(
         "this machine has left the cluster since the ticket was made (by a join that has failed, \
-         `cluster leave` or `cluster evict`): make another one"
+         `cluster leave` or `cluster evict`), or the ticket does not name it: make another one, \
+         with `--for`"
     )]
     TooOld,
     /// The ticket grants keys, but does not name the machine that may receive them.

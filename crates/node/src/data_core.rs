@@ -14,7 +14,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::cores::Cores;
 #[cfg(feature = "fault-injection")]
@@ -32,6 +32,7 @@ use rustbalance_onion::{
 };
 use rustbalance_policy::standing::StandingState;
 use rustbalance_proxy::handoff::Handoff;
+use rustbalance_proxy::limits::BACKEND_SILENT_MS;
 use rustbalance_proxy::{ServiceProxy, StreamOutcome};
 use rustbalance_runtime::{self as runtime, CoreId, pinning};
 use rustbalance_tor::stack::CircuitPool;
@@ -118,19 +119,22 @@ struct SharedStreamProxy(Arc<StreamProxy>);
 impl StreamProxy {
     /// C tor's client keeps a circuit whose streams fail. So this closes the circuit if another
     /// machine has a better backend: the client then connects again, and can reach that machine.
-    /// `answers_before` is the count of the backends' answers when the stream began.
+    /// `answers_before` is the count of the backends' answers when the stream `began_at`.
     fn close_failed_circuit(
         &self,
         circuit: CircuitId,
         outcome: StreamOutcome,
         answers_before: u64,
+        began_at: Instant,
     ) {
         let found_no_backend = matches!(
             outcome,
             StreamOutcome::Refused(EndReason::ConnectRefused | EndReason::Timeout)
         );
         let was_silent = self.proxy.request_counts().answers_total == answers_before;
-        if !found_no_backend && !was_silent {
+        let has_waited =
+            runtime::time::cached_now() >= began_at + Duration::from_millis(BACKEND_SILENT_MS);
+        if !(found_no_backend || was_silent && has_waited) {
             return;
         }
         let standing = self.standing.lock().clone();
@@ -162,8 +166,9 @@ impl ServeStream for SharedStreamProxy {
                 return drop(stream.reject(EndReason::Done).await);
             }
             let answers_before = proxy.request_counts().answers_total;
+            let began_at = runtime::time::cached_now();
             let outcome = Arc::clone(proxy).serve(stream, &local.counters, instance).await;
-            shared.close_failed_circuit(circuit, outcome, answers_before);
+            shared.close_failed_circuit(circuit, outcome, answers_before, began_at);
         }
     }
 

@@ -130,7 +130,16 @@ impl StandingState {
 
     /// Whether new clients are better off at another node.
     pub fn passes_clients_on(&self) -> bool {
-        self.own > BackendStanding::Untried && self.elsewhere.is_some_and(|best| best < self.own)
+        match self.own {
+            BackendStanding::Answers | BackendStanding::Untried => false,
+            // Silence may be feigned, so it sends no client to a node with a known fault.
+            BackendStanding::Impaired | BackendStanding::Silent => self.has_sound_peer(),
+            BackendStanding::Unreachable => self.elsewhere.is_some_and(|best| best < self.own),
+        }
+    }
+
+    fn has_sound_peer(&self) -> bool {
+        self.elsewhere.is_some_and(|best| best <= BackendStanding::Untried)
     }
 
     fn standing_by_timeouts(&self, signs: BackendSigns, now: Instant) -> BackendStanding {
@@ -174,7 +183,7 @@ impl StandingState {
     /// Returns the length of a rest that has begun after `silence`, and in which so many clients
     /// were `passed_on`. Returns `None` while those are too few to risk one.
     fn rest(&self, silence: Duration, passed_on: Option<u64>) -> Option<Duration> {
-        if self.elsewhere.is_none_or(|best| best >= BackendStanding::Silent) {
+        if !self.has_sound_peer() {
             // There is nothing to lose, and the first backend to return must be found.
             return Some(Duration::from_millis(limits::STANDING_SILENCE_MS));
         }

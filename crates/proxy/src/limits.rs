@@ -74,7 +74,7 @@ pub(crate) const BACKEND_CLOSES_AT_ONCE_MS: u64 = 1_000;
 
 /// A backend is shown as *silent* once a client's request is this old and the backend has answered
 /// no stream since. A web server answers much sooner, and a Tor client waits much longer.
-pub(crate) const BACKEND_SILENT_MS: u64 = 5_000;
+pub const BACKEND_SILENT_MS: u64 = 5_000;
 
 /// A backend is late if its first byte comes so long after the client's latest.
 pub const BACKEND_LATE_MS: u64 = 2_000;

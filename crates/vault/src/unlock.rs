@@ -173,8 +173,11 @@ impl Unlocker {
 
     /// Whether the configuration opens sealed files at a start without the operator.
     pub fn is_unattended(&self) -> bool {
-        let unlock = self.unlock.lock();
-        matches!(*unlock, Some(Unlock::File(_) | Unlock::Identity(_) | Unlock::Credential(_)))
+        match &*self.unlock.lock() {
+            Some(Unlock::File(file) | Unlock::Identity(file)) => file.exists(),
+            Some(Unlock::Credential(_)) => true,
+            Some(Unlock::Wait | Unlock::Prompt) | None => false,
+        }
     }
 
     /// Set the function that asks the operator for a passphrase.

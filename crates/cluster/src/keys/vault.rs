@@ -386,7 +386,7 @@ impl ClusterVault {
         // lack the join time: assume 0, so that every lock and wipe applies.
         if self.membership.get().is_ok_and(|stored| stored.is_some()) {
             state.record.joined_ms.get_or_insert(0);
-            self.copy_evictions(&mut state.record);
+            self.migrate(&mut state.record);
         }
         if !follows_process {
             state.forget_reports();
@@ -397,12 +397,13 @@ impl ClusterVault {
         }
     }
 
-    /// Migrates a record that was stored while `cluster.json` had no evictions. The timestamp
-    /// serves as the ID, because the nodes agree on it.
-    fn copy_evictions(&self, record: &mut VaultRecord) {
-        if std::mem::replace(&mut record.are_evictions_copied, true) {
+    /// Migrates a record that was stored while `cluster.json` had no evictions, and unlocks
+    /// listed no locks. An eviction's timestamp serves as its ID, because the nodes agree on it.
+    fn migrate(&self, record: &mut VaultRecord) {
+        if std::mem::replace(&mut record.is_migrated, true) {
             return;
         }
+        record.lift_by_timestamps();
         self.membership.update(|stored| {
             let known = stored.known();
             for (machine, at_ms) in &record.evicted {
@@ -429,7 +430,7 @@ impl ClusterVault {
             Ok(Some(membership)) => {
                 let known = membership.known();
                 state.record.joined_ms.get_or_insert_with(clock::unix_ms);
-                state.record.are_evictions_copied = true;
+                state.record.is_migrated = true;
                 if state.record.known != known {
                     let at_ms = state.timestamp();
                     state.record.set_known(known.clone(), at_ms);

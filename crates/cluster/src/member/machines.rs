@@ -144,8 +144,9 @@ impl Member {
         let issuer = (self.cluster_id(), self.machine());
         let place = (self.endpoints(), self.current().last());
         let ticket = Ticket::new(issuer, lifetime, (grant, holder), place, clock::wall())?;
+        let lifts = holder.map(|holder| self.evictions_of(holder).standing(holder));
         Ok(Ticket {
-            lifts: holder.map(|holder| self.evictions_of(holder).standing(holder)),
+            lifts: Some(lifts.unwrap_or_default()),
             commands_ms: self.host_services.vault().map(|vault| vault.commands_ms()),
             ..ticket
         })

@@ -8,6 +8,7 @@ use rustbalance_cluster::keys::vault::{KeysRisk, LocalKeys as _, LocalService};
 use rustbalance_cluster::node::Node;
 use rustbalance_cluster::protocol::Unable;
 use rustbalance_cluster::protocol::vault::WriteState;
+use rustbalance_policy::standing::BackendStanding;
 use rustbalance_status::KeyOnDisk;
 
 use super::hand_over::other_servers;
@@ -33,7 +34,7 @@ enum Obstacle {
     NoMajority { staying: usize, known: usize },
     #[error("this node sees no majority or no leader; wait, or see `rustbalance cluster status`")]
     NoQuorum,
-    #[error("a change is NOT STORED on this node, and would be lost; make its disk writable")]
+    #[error("a change is NOT STORED on this node yet, and would be lost; check its disk")]
     NotStored,
 }
 
@@ -46,7 +47,7 @@ impl LocalNode {
         let mut obstacles = self.key_obstacles(&senders, |_| true);
         obstacles.extend(self.serving_obstacles(&node, &senders));
         let disk = self.vault.disk_of(self.membership.identity());
-        if disk.is_some_and(|disk| disk.write == WriteState::Failed) {
+        if disk.is_some_and(|disk| disk.write != WriteState::Stored) {
             obstacles.push(Obstacle::NotStored);
         }
         if obstacles.is_empty() {
@@ -94,7 +95,9 @@ impl LocalNode {
         peers.retain(|id, _| members.contains_key(id));
         let mut services = self.configured_services();
         services.retain(|service| {
-            !other_servers(&peers, &service.onion).any(|served| served.standing.serves())
+            // An untried standby gets no request until this node has stopped.
+            let mut servers = other_servers(&peers, &service.onion);
+            servers.all(|served| served.standing >= BackendStanding::Silent)
         });
         let names = services.iter().map(|service| service.name().to_owned());
         let mut obstacles = Vec::from_iter(names.map(Obstacle::NoServer));

@@ -81,7 +81,7 @@ fn clients_move_only_to_a_better_node_and_return_with_a_late_answer() {
     for (elsewhere, moves) in [
         (Some(Answers), true),
         (Some(Untried), true),
-        (Some(Impaired), true),
+        (Some(Impaired), false),
         (Some(Silent), false),
         (Some(Unreachable), false),
         (None, false),

@@ -88,16 +88,6 @@ impl VaultState {
         !services.is_empty() && services.iter().all(has_grant)
     }
 
-    /// Records a command, so that this node's reports pass it on to the other nodes.
-    fn note_command(&mut self, command: LockOrWipe, at_ms: u64) {
-        let commands = &mut self.record.commands;
-        match command {
-            LockOrWipe::Lock(false) => commands.lock = Some(at_ms),
-            LockOrWipe::Lock(true) => commands.lock_all = Some(at_ms),
-            LockOrWipe::Wipe => commands.wipe = Some(at_ms),
-        }
-    }
-
     /// Records a lock: this node requests no keys until an unlock that is later than `at_ms`.
     fn note_locked(&mut self, at_ms: u64) {
         self.record.locked_ms = self.record.locked_ms.max(Some(at_ms));
@@ -193,7 +183,7 @@ impl ClusterVault {
                 !services.is_empty() && services.iter().all(is_unlocked)
             };
             if is_outdated {
-                self.state().note_command(command, at_ms);
+                self.state().record.note_command(command, at_ms);
             } else if let Err(why) = self.obey(command, at_ms).await {
                 tracing::warn!("cannot obey a lock or wipe of the cluster yet: {why}");
             }
@@ -217,7 +207,7 @@ impl ClusterVault {
                 Ok(()) => {
                     // Record the lock again: a concurrent `obey` may have failed and reset it.
                     state.note_locked(at_ms);
-                    state.note_command(command, at_ms);
+                    state.record.note_command(command, at_ms);
                 }
                 // Nothing was locked: undo `note_locked`, so that the node may still ask for keys.
                 Err(_)

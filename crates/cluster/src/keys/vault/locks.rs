@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 
 use rustbalance_types::clock;
 
-use super::VaultState;
 use super::record::VaultRecord;
+use super::{LockOrWipe, VaultState};
 use crate::limits::{VAULT_LIFTED_LOCKS_MAX, VAULT_LOCK_SPREAD_MS};
 use crate::protocol::vault::Commands;
 
@@ -53,9 +53,27 @@ impl VaultRecord {
 
     pub(super) fn note_lifted(&mut self, locks_ms: impl IntoIterator<Item = u64>) {
         self.lifted.extend(locks_ms);
-        while self.lifted.len() > VAULT_LIFTED_LOCKS_MAX {
-            self.lifted.pop_first();
+        if self.locks_ms().all(|at_ms| self.lifted.contains(&at_ms)) {
+            self.lifted.append(&mut self.replaced);
         }
+        keep_latest(&mut self.lifted);
+    }
+
+    /// Lists the locks as lifted that are older than the last unlock.
+    pub(super) fn lift_by_timestamps(&mut self) {
+        let unlock_ms = self.commands.last_unlock_ms();
+        self.note_lifted(self.locks_ms().filter(|at_ms| Some(*at_ms) <= unlock_ms));
+    }
+
+    /// Records a command, so that this node's reports pass it on to the other nodes.
+    pub(super) fn note_command(&mut self, command: LockOrWipe, at_ms: u64) {
+        let last_ms = match command {
+            LockOrWipe::Lock(false) => &mut self.commands.lock,
+            LockOrWipe::Lock(true) => &mut self.commands.lock_all,
+            LockOrWipe::Wipe => &mut self.commands.wipe,
+        };
+        self.replaced.extend(last_ms.replace(at_ms));
+        keep_latest(&mut self.replaced);
     }
 
     /// Keeps the locks that the unlocks of a report have not lifted. `before_ms` is the last unlock
@@ -80,16 +98,22 @@ impl VaultRecord {
         let mut kept = Vec::from_iter(self.locks_ms().filter(is_overtaken));
         kept.retain(|at_ms| !self.lifted.contains(at_ms));
         let is_kept = |at_ms: Option<u64>| at_ms.is_some_and(|at_ms| kept.contains(&at_ms));
-        let anew_ms = Some(unlock_ms.saturating_add(1));
-        let commands = &mut self.commands;
-        if is_kept(commands.lock) {
-            commands.lock = anew_ms;
+        let anew_ms = unlock_ms.saturating_add(1);
+        let Commands { lock, lock_all, wipe, .. } = self.commands;
+        if is_kept(lock) {
+            self.note_command(LockOrWipe::Lock(false), anew_ms);
         }
-        if is_kept(commands.lock_all) || is_kept(commands.wipe) {
-            commands.lock_all = commands.lock_all.max(anew_ms);
+        if (is_kept(lock_all) || is_kept(wipe)) && lock_all < Some(anew_ms) {
+            self.note_command(LockOrWipe::Lock(true), anew_ms);
         }
         if !kept.is_empty() {
-            self.locked_ms = self.locked_ms.max(anew_ms);
+            self.locked_ms = self.locked_ms.max(Some(anew_ms));
         }
+    }
+}
+
+fn keep_latest(locks_ms: &mut BTreeSet<u64>) {
+    while locks_ms.len() > VAULT_LIFTED_LOCKS_MAX {
+        locks_ms.pop_first();
     }
 }

@@ -55,8 +55,11 @@ pub struct VaultRecord {
     /// The timestamps of the locks and wipes that unlocks have lifted.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) lifted: BTreeSet<u64>,
-    /// Whether `cluster.json` has got the evictions that only this file had before.
-    pub(super) are_evictions_copied: bool,
+    /// The timestamps of the locks for which later ones stand. They are lifted together.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) replaced: BTreeSet<u64>,
+    /// Whether `cluster.json` has got the evictions of this file, and `lifted` its old locks.
+    pub(super) is_migrated: bool,
     /// Machines report their hand-overs of keys, and this node logs each hand-over once. For each
     /// machine, this is the time of the last hand-over that was logged.
     pub(super) logged: BTreeMap<Name32, u64>,

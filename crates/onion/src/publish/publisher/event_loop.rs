@@ -30,7 +30,7 @@ use super::{Publisher, PublisherEvent};
 use crate::descriptor::period::ReadKeys;
 use crate::limits;
 use crate::probe::take_over;
-use crate::publish::fence::Fence;
+use crate::publish::fence::{Fence, PartitionRole};
 use crate::publish::hsdir::{self, Held, UploadError};
 use crate::publish::notice::{DescriptorNotice, UploadNotice, UploadObserver, UploadStep};
 use crate::service::Service;
@@ -183,7 +183,8 @@ impl Network {
             }
             ProbeRequest::Visits { number, request } => {
                 let is_wanted = || {
-                    self.fence.as_ref().is_some_and(|fence| fence.partition().is_some())
+                    let partition = self.fence.as_ref().and_then(|fence| fence.partition());
+                    partition.is_some_and(|side| side.role != PartitionRole::Watcher)
                         || self.service.permit.is_withheld(Reason::Alone)
                 };
                 let result = Box::pin(take_over::run(self.tor.points(), &request, is_wanted)).await;

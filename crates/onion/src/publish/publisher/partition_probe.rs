@@ -86,6 +86,8 @@ struct PartitionWatch {
     began_at: Instant,
     /// The number of consecutive probes that no HSDir has answered.
     unanswered: u32,
+    /// The number of descriptors that a watcher has replaced.
+    replaced: u32,
     visits: VisitSchedule,
 }
 
@@ -133,6 +135,7 @@ impl PartitionWatch {
             full_due: now,
             began_at: now,
             unanswered: 0,
+            replaced: 0,
             visits: VisitSchedule::new(now),
         }
     }
@@ -171,8 +174,11 @@ impl Publisher {
         let is_prober = partition.role == PartitionRole::Prober;
         let has_change = self.has_unpublished_change();
         let may_close = self.may_close_own_points(partition);
-        let mut watch =
-            self.partition_probe.watch.take().unwrap_or_else(|| PartitionWatch::new(now));
+        // The watch for an evicted machine is no part of the absence before or after it.
+        let is_watcher = |role| role == PartitionRole::Watcher;
+        let watch = self.partition_probe.watch.take();
+        let watch = watch.filter(|watch| is_watcher(watch.role) == is_watcher(partition.role));
+        let mut watch = watch.unwrap_or_else(|| PartitionWatch::new(now));
         let visits = self.poll_visits(&mut watch, partition, now, rng);
         let mut actions = Vec::from_iter(visits.map(PublisherAction::Probe));
         let probe = &mut self.partition_probe;
@@ -184,6 +190,7 @@ impl Publisher {
             if is_prober && is_new_role {
                 watch.want_full_probe(now + first_wait(rank, rng));
             } else if partition.role == PartitionRole::Watcher && is_new_role {
+                self.service.own_descriptors.set_at_hsdirs(false);
                 watch.due = now;
             } else if is_prober && has_new_change && has_change {
                 watch.want_full_probe(watch.began_at + CHANGE_PAUSE);
@@ -304,12 +311,13 @@ impl Publisher {
         }
         tracing::warn!(
             service = self.service.settings.name,
-            "an HSDir has a descriptor that no node of the cluster has announced, perhaps from an \
-             evicted node that still runs: this node publishes again"
+            "an HSDir has a descriptor that no node of the cluster has announced: from an evicted \
+             node that still runs, or else the key was stolen; this node publishes again"
         );
         self.periods.request_rounds(Urgency::Takeover, now);
-        // The other machine may still be uploading.
-        watch.due = now + CHANGE_PAUSE;
+        // The other machine may still be uploading. One that never stops is followed less closely.
+        watch.due = now + CHANGE_PAUSE * (1 << watch.replaced.min(2));
+        watch.replaced += 1;
     }
 
     /// Returns this machine's situation, unless it has nothing to probe for.

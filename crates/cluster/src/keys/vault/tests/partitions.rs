@@ -114,7 +114,7 @@ async fn evictions_that_only_the_vaults_record_has_stored_hold() {
     });
     // The third node has wiped its keys, and is still a member.
     let evicted_ms = [(evicted.vault.me(), 5), (stale.vault.me(), 6)].into();
-    upgraded.vault.copy_evictions(&mut VaultRecord { evicted: evicted_ms, ..Default::default() });
+    upgraded.vault.migrate(&mut VaultRecord { evicted: evicted_ms, ..Default::default() });
     upgraded.hear(&stale).await;
     assert!(!upgraded.knows(2) && upgraded.knows(3));
 }
@@ -142,6 +142,34 @@ async fn an_unlock_does_not_lift_a_lock_that_it_has_not_heard_of() {
     nodes[1].lock_cluster().await;
     hear_all(&nodes).await;
     assert!(nodes.iter().all(ReportingNode::is_locked));
+}
+
+#[tokio::test]
+async fn an_unlock_lifts_a_lock_for_which_a_repeated_one_stands() {
+    let nodes = nodes();
+    nodes[0].lock_cluster().await;
+    hear_all(&nodes).await;
+    nodes[0].lock_cluster().await;
+    // A restart.
+    nodes[0].vault.state().forget_reports();
+    nodes[0].vault.note_unlock();
+    hear_all(&nodes).await;
+    assert!(!nodes.iter().any(ReportingNode::is_locked));
+}
+
+#[tokio::test]
+async fn a_lock_stays_lifted_if_the_record_of_its_unlock_lists_none() {
+    let nodes = nodes();
+    nodes[0].lock_cluster().await;
+    hear_all(&nodes).await;
+    nodes[0].vault.note_unlock();
+    let mut record = nodes[0].vault.state().record.clone();
+    record.lifted.clear();
+    record.is_migrated = false;
+    nodes[0].vault.migrate(&mut record);
+    nodes[0].vault.state().record = record;
+    hear_all(&nodes).await;
+    assert!(!nodes.iter().any(ReportingNode::is_locked));
 }
 
 #[tokio::test]
