@@ -434,7 +434,11 @@ fn describe_machine((number, machine): (usize, &Machine)) -> String {
     let Some(process) = &machine.process else { return format!("{truth}; no process") };
     let _runtime = process.runtime.enter();
     let status = process.cluster.status().unwrap_or_default();
-    let members = Vec::from_iter(status.members.iter().map(|member| &member.node));
+    let members = Vec::from_iter(status.members.iter().map(|member| {
+        let standby = if member.named { "" } else { ", standby" };
+        let reason = member.reason.as_ref().map(|why| format!(", {why}")).unwrap_or_default();
+        format!("{}: {} points{standby}{reason}", member.node, member.points)
+    }));
     let reason = process.service().and_then(|shared| shared.publisher.borrow().reason.clone());
     format!(
         "{truth}; open {}; {:?} in {:?} of {members:?}, lost {:?}, away {:?}, publisher {:?}; \

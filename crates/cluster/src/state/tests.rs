@@ -141,7 +141,7 @@ fn a_cluster_that_is_founded_anew_waits_for_the_machines_of_the_old_one() {
     assert_eq!(apply(&mut state, 9, &give_up(name(2))), Outcome::Done);
     assert_eq!(apply(&mut state, 10, &again(2, &[])), Outcome::Refused(Rejection::Stranger));
 
-    // One that was set up anew comes with a ticket, and by its old name.
+    // A machine that brings the name of a lost one is another machine, and the lost one may run.
     let mut state = State::default();
     apply(&mut state, 1, &found);
     let mut anew = admit(7);
@@ -149,7 +149,7 @@ fn a_cluster_that_is_founded_anew_waits_for_the_machines_of_the_old_one() {
         *name = "3".to_owned();
     }
     assert_eq!(apply(&mut state, 2, &anew), Outcome::Admitted(2));
-    assert_eq!(state.lost().iter().map(|one| one.machine).collect::<Vec<_>>(), [name(2)]);
+    assert_eq!(state.lost().iter().map(|one| one.machine).collect::<Vec<_>>(), [name(2), name(3)]);
 }
 
 #[test]
