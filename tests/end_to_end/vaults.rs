@@ -446,8 +446,9 @@ fn a_stolen_disk_an_evicted_node_and_one_with_credentials_get_no_master_key() {
     });
     start(lab, &mut nodes[1]);
     agreed(&nodes, "it is out", || nodes[1].cluster().filter(|it| it["role"] == "outside"));
+    let identity = nodes[1].order(&["identity"]);
     agreed(&nodes, "it is let in", || {
-        let ticket = nodes[2].order(&["ticket", "--anyone"]);
+        let ticket = nodes[2].order(&["ticket", "--for", identity.trim()]);
         (run(&nodes[1], &["cluster", "join", ticket.trim()]).0 == 0).then_some(())
     });
     is_told(&nodes, 1, "the node was evicted");

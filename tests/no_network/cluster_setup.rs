@@ -137,7 +137,7 @@ fn a_ticket_names_its_machine_unless_it_is_asked_for_anyone() {
     refuses(&first, "cluster ticket", "--anyone");
     assert_ne!(run(&first, "cluster ticket --anyone --grant master").code, 0);
     let both = format!("cluster ticket --anyone --for {}", "ab".repeat(32));
-    assert_eq!(run(&first, &both).code, 2);
+    assert_eq!(run(&first, &both).code, 64);
     assert!(does(&first, "cluster ticket --anyone").starts_with("rbt1."));
 }
 

@@ -48,7 +48,10 @@ fn wait_for_members<const N: usize>(server: &Server, field: &str, values: [impl 
 }
 
 fn has_stored_member(server: &Server, identity: &str) -> bool {
-    String::from_utf8_lossy(&server.read("cluster.json").expect("it is a node")).contains(identity)
+    let stored = server.read("cluster.json").expect("it is a node");
+    let mut stored: Value = serde_json::from_slice(&stored).expect("the file is JSON");
+    stored["evictions"].take();
+    stored.to_string().contains(identity)
 }
 
 fn members_and_clients(fault: DiskFault) {

@@ -301,7 +301,7 @@ fn who_was_evicted_needs_a_ticket_and_who_has_left_looks_for_nobody() {
         until("two are left", || machines[0].members() == 2).await;
         machines[1]
             .membership()
-            .join_cluster(&machines[2].ticket())
+            .join_cluster(&machines[2].ticket_for(&machines[1]))
             .await
             .expect("it has a ticket");
         until("all are back", || machines.iter().all(|one| one.members() == 3)).await;

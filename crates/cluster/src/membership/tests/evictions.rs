@@ -23,7 +23,7 @@ impl Machine {
         self.membership().file.update(|stored| stored.merge(&theirs));
     }
 
-    fn ticket_for(&self, holder: &Machine) -> String {
+    pub(super) fn ticket_for(&self, holder: &Machine) -> String {
         let ticket = self.membership().ticket(LONGEST, Grant::None, Some(holder.identity()));
         ticket.expect("a member makes tickets")
     }
@@ -34,15 +34,15 @@ fn a_member_that_another_cluster_has_evicted_leaves_and_needs_a_later_ticket() {
     run(async {
         let machines = cluster(3).await;
         let [first, evicted, third] = &machines[..] else { panic!("there are three machines") };
-        let early = first.ticket_for(evicted);
+        let early = [first.ticket_for(evicted), first.ticket()];
         first.membership().file.update(|stored| stored.evictions.add(evicted.identity(), 1));
         third.hear(first);
         until("it is outside", || evicted.is_outside() && first.members() == 2).await;
-        let refused = evicted.membership().join_cluster(&early).await;
-        assert!(
-            matches!(refused, Err(CommandError::Member(MemberError::NotLetIn(_)))),
-            "{refused:?}"
-        );
+        for ticket in &early {
+            let refused = evicted.membership().join_cluster(ticket).await;
+            let is_refused = matches!(refused, Err(CommandError::Member(MemberError::NotLetIn(_))));
+            assert!(is_refused, "{refused:?}");
+        }
         third.membership().file.update(|stored| {
             stored.evictions.lift(evicted.identity(), [1].into());
         });
