@@ -14,7 +14,7 @@ readonly PACKAGES_OF_PEERS=(haproxy onionbalance age gdb libnginx-mod-stream fak
 # They look at scripts, and at examples for containers by schemas from PyPI.
 readonly PACKAGES_OF_CHECKS=(shellcheck python3-venv)
 readonly PACKAGES_TO_RELEASE=(binutils dpkg-dev jq)
-readonly PACKAGES_OF_BROWSER=(chromium firefox-esr nodejs npm)
+readonly PACKAGES_OF_BROWSER=(chromium firefox-esr)
 # prometheus: for promtool, and 100 MB large. nftables keeps nodes apart.
 readonly PACKAGES_OF_LONG_TESTS=(valgrind prometheus nftables qemu-system-x86 mmdebstrap e2fsprogs
     lintian jq)
@@ -240,7 +240,6 @@ has_programs_of() {
         librsvg2-bin) program=rsvg-convert ;;
         nftables) program=nft ;;
         nginx-light) program=nginx ;;
-        nodejs) program=node ;;
         prometheus) program=promtool ;;
         python3-dev) program=python3-config ;;
         qemu-system-x86) program=qemu-system-x86_64 ;;
@@ -257,9 +256,8 @@ has_programs_of() {
     command -v "$program" >/dev/null
 }
 
-# NodeSource's package nodejs has npm in it, and cannot be beside Debian's npm.
 is_installed() {
-    if [[ $1 == npm ]] || ! command -v dpkg-query >/dev/null; then
+    if ! command -v dpkg-query >/dev/null; then
         has_programs_of "$1"
     else
         [[ "$(dpkg-query --show --showformat='${db:Status-Status}' "$1" 2>/dev/null)" == installed ]]
@@ -340,13 +338,18 @@ install_packages() {
             install --yes --no-install-recommends "$@"
 }
 
-# Installs what tests/browser needs. Its Playwright is one that runs on Debian 12's Node.js 18.
+# Installs what tests/browser needs. Debian has no Node.js that is new enough.
 ensure_browser() {
     local folder=$REPO/tests/browser log
+    if ! command -v npm >/dev/null; then
+        complain "the browser tests need Node.js 26 or later: https://nodejs.org/en/download"
+        return 1
+    fi
     ensure_packages "${PACKAGES_OF_BROWSER[@]}" || return
     if [[ $folder/node_modules/.package-lock.json -nt $folder/package-lock.json ]]; then return 0; fi
     log=$(mktemp --tmpdir rustbalance-npm.XXXXXX)
-    run_step "npm ci" 10 "$log" npm ci --prefix "$folder" --ignore-scripts --no-audit --no-fund &&
+    run_step "npm ci" 10 "$log" npm ci --prefix "$folder" --engine-strict --ignore-scripts \
+        --no-audit --no-fund &&
         rm --force "$log"
 }
 

@@ -44,6 +44,9 @@ jobs:
           curl --proto '=https' --tlsv1.2 --silent --show-error --fail https://sh.rustup.rs |
             sh -s -- -y --no-modify-path --profile minimal --component clippy,rustfmt
           echo "$CARGO_HOME/bin" >>"$GITHUB_PATH"
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 26
       # Before .ci/run, which needs a C compiler to build cargo-deny.
       - run: scripts/setup
       - run: .ci/run

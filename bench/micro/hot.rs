@@ -1,8 +1,6 @@
 //! What is hot, by itself: queues between cores, tasks, descriptors, and the bytes between a client
 //! and a backend. `cargo bench --bench hot`.
 
-#![expect(missing_docs, reason = "the macro that names the benchmarks makes a public function")]
-
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;

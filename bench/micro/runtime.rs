@@ -4,8 +4,6 @@
 //! Each benchmark does the same work with the same sockets. What is called CPU is the time of the
 //! thread, the kernel's part included, so that waiting costs nothing and spinning does.
 
-#![expect(missing_docs, reason = "the macro that names the benchmarks makes a public function")]
-
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

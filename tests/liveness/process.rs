@@ -247,7 +247,7 @@ impl Process {
     }
 
     async fn serve_clients(&self, shared: &ServiceShared) {
-        for serial in 1.. {
+        for serial in 1..u32::MAX {
             let cookie = simulation::next_client(&shared.service).await;
             let counters = Arc::clone(&shared.service.table.local_instances()[0].counters);
             counters.note_rendezvous();

@@ -218,8 +218,7 @@ fn it_is_reachable_sooner_than_onionbalance() {
     let (site, frontends) = Site::start(2 * ROUNDS);
     let tor = site.lab.client("onionbalance").expect("a client starts");
     let mut table = Vec::new();
-    for pair in frontends.chunks_exact(2) {
-        let [theirs, ours] = pair else { panic!("pairs") };
+    for [theirs, ours] in frontends.as_chunks().0 {
         let clients = site.clients();
         let started = clock::now();
         let balance = site.lab.start_onionbalance(theirs, &tor, "warning");

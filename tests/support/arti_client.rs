@@ -94,7 +94,7 @@ impl ArtiClient {
         let files = tempfile::tempdir().expect("a temporary directory can be made");
         let config = config(&format!("{}\n{tables}", lab.arti_toml()), files.path());
         // The process's TLS provider, as every program with arti in it needs one.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = rustbalance_types::tls::provider().install_default();
         let driver = tokio::runtime::Runtime::new().expect("threads can be had");
         let client = driver.block_on(TorClient::create_bootstrapped(config));
         ArtiClient { driver, client: client.expect("arti bootstraps"), _files: files }

@@ -100,6 +100,7 @@ impl Tls {
         let certificate_digest = Sha256::digest(&certificate).into();
         let secret = der(OCTET_STRING, &[&der(OCTET_STRING, &[key.as_bytes()])]);
         let pkcs8 = der(SEQUENCE, &[&[INTEGER, 1, 0], &der(SEQUENCE, &[ED25519]), &secret]);
+        #[expect(deprecated, reason = "RustBalance's links have no post-quantum group")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let config = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()?

@@ -166,7 +166,7 @@ async fn run(plan: IntroductionPlan, (over, sent, failed): Shared) {
     let IntroductionPlan { tables, dir, ref onion, ref descriptor, meeting, targets, pace } = plan;
     let tables = format!("{tables}\n[arti.vanguards]\nmode = \"disabled\"\n");
     // The process's TLS provider, as every program with arti in it needs one.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = rustbalance_types::tls::provider().install_default();
     let say = |what: &str| what.clone_into(&mut failed.lock().expect("no panic"));
     CoreGroup::new().enter(CoreId::data(0));
     say("it has no directory yet");

@@ -31,7 +31,6 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -132,7 +131,7 @@ pub(crate) async fn rediscover(
         // Answer the other machines' polls only until this machine has decided on its step.
         let step = tokio::select! {
             step = poll(host, &mut membership, &moves, refound_at) => step,
-            never = answer_peers(host, own_answer, &moves, Arc::clone(listener)) => match never {},
+            never = answer_peers(host, own_answer, &moves, Arc::clone(listener)) => never,
         };
         match step {
             Step::Join(endpoint) => {
@@ -306,7 +305,7 @@ async fn answer_peers(
     own_answer: MeetAnswer,
     moves: &MovedAddresses,
     listener: LinkListener,
-) -> Infallible {
+) -> ! {
     let serve = |stream, slot| {
         let host = host.clone();
         let moves = moves.clone();

@@ -3,7 +3,6 @@
 //! searches for that cluster.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -112,7 +111,7 @@ pub(crate) async fn accept_links<F>(
     listener: LinkListener,
     is_member: impl Fn(IpAddr) -> bool,
     handle: impl Fn(PeerSocket, LinkSlot) -> F,
-) -> Infallible
+) -> !
 where
     F: Future<Output = Result<(), LinkError>> + Send + 'static,
 {

@@ -328,7 +328,7 @@ mod tests {
         let text = add_settings(&text, &"backends", &signer).expect("it is short");
         assert_eq!(settings(&text), Ok(Some("backends".into())));
         for at in 0..text.len() {
-            for other in [b'A', b'B', b'.', b'-'] {
+            for other in *b"AB.-" {
                 let mut bytes = text.clone().into_bytes();
                 if std::mem::replace(&mut bytes[at], other) != other {
                     let text = String::from_utf8(bytes).expect("ASCII");

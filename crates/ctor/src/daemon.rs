@@ -17,7 +17,6 @@
 //! In an *upgrade*, a new RustBalance process takes over while the old one still runs. The new
 //! process starts its daemon only after the old process has ended its own.
 
-use std::convert::Infallible;
 use std::fs::{DirBuilder, File, TryLockError};
 use std::io::{self, Write as _};
 use std::os::unix::fs::DirBuilderExt as _;
@@ -302,7 +301,7 @@ async fn poll_control(
     close_requests: &mut mpsc::Receiver<Close>,
     report: &mut impl FnMut(DaemonReport<'_>),
     is_up: &AtomicBool,
-) -> Result<Infallible, DaemonError> {
+) -> Result<!, DaemonError> {
     let mut control = connect(settings).await?;
     is_up.store(true, Ordering::Relaxed);
     tracing::info!(daemon = settings.number, "the daemon is up");

@@ -94,7 +94,7 @@ impl Defence {
         let total = self.totals[index].fetch_add(1, Relaxed) + 1;
         let extend_if_over =
             |until| (until <= now).then_some(now + limits::DEFENCE_WARNING_SECONDS * 1000);
-        if self.quiet_until_ms[index].fetch_update(Relaxed, Relaxed, extend_if_over).is_ok() {
+        if self.quiet_until_ms[index].try_update(Relaxed, Relaxed, extend_if_over).is_ok() {
             tracing::warn!(total, "{}", FINDINGS[index].1);
         }
     }
@@ -140,7 +140,7 @@ impl CircuitBudget {
     /// Subtract `bytes` from the budget. Returns `true` only for the call that exhausts it.
     pub(crate) fn spend(&self, bytes: usize) -> bool {
         let subtract = |left: u64| (left > 0).then(|| left.saturating_sub(bytes as u64));
-        let before = self.bytes_left.fetch_update(Relaxed, Relaxed, subtract);
+        let before = self.bytes_left.try_update(Relaxed, Relaxed, subtract);
         let is_used_up = before.is_ok_and(|left| left <= bytes as u64);
         if is_used_up {
             self.defence.note(DefenceFinding::CircuitBytes);

@@ -296,7 +296,7 @@ impl Backend {
     ) -> Option<BackendSlot> {
         let open_max = connections_max.map_or(u64::MAX, u64::from);
         let add_if_room = |open: u64| (open < open_max).then_some(open + 1);
-        self.open.fetch_update(Ordering::AcqRel, Ordering::Relaxed, add_if_room).ok()?;
+        self.open.try_update(Ordering::AcqRel, Ordering::Relaxed, add_if_room).ok()?;
         endpoint.open.fetch_add(1, Ordering::Relaxed);
         let mut slot = BackendSlot {
             endpoint: Arc::clone(endpoint),

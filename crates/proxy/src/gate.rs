@@ -56,7 +56,7 @@ impl Bucket {
         let cost_us = microseconds(amount);
         let burst_us = microseconds(rate.burst);
         let mut is_allowed = false;
-        let _ = self.full_at_us.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |at| {
+        let _ = self.full_at_us.try_update(Ordering::Relaxed, Ordering::Relaxed, |at| {
             let full_at = at.max(now).saturating_add(cost_us);
             is_allowed = full_at - now <= burst_us;
             (is_allowed || allow_debt).then_some(full_at)

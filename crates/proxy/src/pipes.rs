@@ -105,7 +105,7 @@ impl PipeBudget {
             }
         }
         let increment = |open: usize| (open < limits::SPLICE_PIPES_MAX).then_some(open + 1);
-        self.open.fetch_update(Ordering::Relaxed, Ordering::Relaxed, increment).ok()?;
+        self.open.try_update(Ordering::Relaxed, Ordering::Relaxed, increment).ok()?;
         match Pipe::new(bytes) {
             Ok(pipe) if pipe.bytes() >= limits::SPLICE_PIPE_BYTES_MIN => {
                 Some(CountedPipe { pipe, budget: self })

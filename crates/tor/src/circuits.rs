@@ -45,7 +45,7 @@ pub enum CircuitError {
     Parameters,
     /// The circuit could not be built.
     #[error("cannot build the circuit: {0}")]
-    Launch(#[source] Box<CircuitLaunchError>),
+    Launch(#[from] CircuitLaunchError),
     /// A client's circuit could not be built on the native engine.
     #[error("cannot build the circuit: {0}")]
     Native(#[from] NativeError),
@@ -80,12 +80,6 @@ pub enum CircuitError {
     Closed(&'static str),
 }
 
-impl From<CircuitLaunchError> for CircuitError {
-    fn from(error: CircuitLaunchError) -> CircuitError {
-        CircuitError::Launch(Box::new(error))
-    }
-}
-
 impl CircuitError {
     /// Returns a function for `map_err` that turns arti's error into [`CircuitError::Failed`].
     /// `action` names the step that has failed.
@@ -103,18 +97,14 @@ impl CircuitError {
     /// Whether the circuit had no guard, or no link to its guard.
     fn lacks_guard(&self) -> bool {
         use tor_circmgr::Error::{Channel, Guard, GuardNotUsable};
-        let CircuitError::Launch(error) = self else { return false };
-        matches!(
-            **error,
-            CircuitLaunchError::Circuit(Channel { .. } | Guard(_) | GuardNotUsable(_))
-        )
+        let CircuitError::Launch(CircuitLaunchError::Circuit(error)) = self else { return false };
+        matches!(**error, Channel { .. } | Guard(_) | GuardNotUsable(_))
     }
 
     /// Whether the request was throttled, so that no build was started: no guard is
     /// reachable, or too many requests already wait for the rate limit on new circuits.
     pub fn is_throttled(&self) -> bool {
-        let CircuitError::Launch(error) = self else { return false };
-        matches!(**error, CircuitLaunchError::Throttled)
+        matches!(self, CircuitError::Launch(CircuitLaunchError::Throttled))
     }
 
     /// Whether the guard has refused to create the circuit. No other relay has then seen it.

@@ -128,6 +128,7 @@ impl Directory {
 
     /// Bootstraps `manager`, and starts its task. Each poll of either reports the consensus for the
     /// guard time before a guard manager on this core can date a guard.
+    #[expect(clippy::result_large_err, reason = "arti's error, and only one for each manager")]
     pub(crate) async fn bootstrap(&self, manager: &Arc<Manager>) -> tor_dirmgr::Result<()> {
         let mut bootstrap = pin!(manager.bootstrap());
         poll_fn(|cx| {

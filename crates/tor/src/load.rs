@@ -39,7 +39,13 @@ pub enum CircuitLaunchError {
     Throttled,
     /// The build has failed.
     #[error(transparent)]
-    Circuit(#[from] ArtiError),
+    Circuit(Box<ArtiError>),
+}
+
+impl From<ArtiError> for CircuitLaunchError {
+    fn from(error: ArtiError) -> CircuitLaunchError {
+        CircuitLaunchError::Circuit(Box::new(error))
+    }
 }
 
 /// The circuit counts of one link.
@@ -334,7 +340,7 @@ impl Load {
 /// Whether the first relay has refused a circuit.
 pub(crate) fn is_refusal(error: &CircuitLaunchError) -> bool {
     let CircuitLaunchError::Circuit(error) = error else { return false };
-    matches!(error, ArtiError::Protocol { error: ProtocolError::CircRefused(_), .. })
+    matches!(**error, ArtiError::Protocol { error: ProtocolError::CircRefused(_), .. })
 }
 
 fn channel_number(channel: &Channel) -> Option<u64> {

@@ -69,7 +69,7 @@ impl CounterKey {
             let chunk = &mut stream[..length];
             chunk.fill(0);
             cipher.apply_keystream(chunk);
-            let words = chunk.chunks_exact(2).map(|word| u16::from_le_bytes([word[0], word[1]]));
+            let words = chunk.as_chunks().0.iter().copied().map(u16::from_le_bytes);
             counter += words.map(u64::from).sum::<u64>();
             bytes_left -= length as u64;
         }

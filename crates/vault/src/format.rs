@@ -8,7 +8,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use digest::Digest;
-use pkcs8::PrivateKeyInfo;
+use pkcs8::PrivateKeyInfoRef;
 use tor_llcrypto::d::Sha512;
 use tor_llcrypto::pk::ed25519::ExpandedKeypair;
 use zeroize::Zeroizing;
@@ -147,19 +147,19 @@ pub(crate) fn parse_pem(bytes: &[u8]) -> Result<Secret, KeyFormatError> {
     let text = pem::private_key(bytes)?;
     let (_, document) =
         pkcs8::SecretDocument::from_pem(&text).map_err(|_| refused("the PEM lines are damaged"))?;
-    let info: PrivateKeyInfo<'_> =
+    let info: PrivateKeyInfoRef<'_> =
         document.decode_msg().map_err(|_| refused("its contents are damaged"))?;
     parse_pkcs8(&info)
 }
 
 /// Read the Ed25519 key of a PKCS#8 document.
-pub(crate) fn parse_pkcs8(info: &PrivateKeyInfo<'_>) -> Result<Secret, KeyFormatError> {
+pub(crate) fn parse_pkcs8(info: &PrivateKeyInfoRef<'_>) -> Result<Secret, KeyFormatError> {
     let refused = |reason: &str| KeyFormatError::Pem { reason: reason.to_owned() };
     if info.algorithm.oid != ED25519 {
         return Err(refused("it is a key for another algorithm"));
     }
     // RFC 8410: an OCTET STRING of the 32-byte seed inside of the OCTET STRING `privateKey`.
-    let seed: Option<&[u8; 32]> = match info.private_key {
+    let seed: Option<&[u8; 32]> = match info.private_key.as_bytes() {
         [0x04, 0x20, seed @ ..] => seed.try_into().ok(),
         _ => None,
     };

@@ -124,7 +124,7 @@ fn parse_unlabelled(bytes: &[u8]) -> Result<Secret, ImportError> {
     }
     match <&[u8; 64]>::try_from(bytes) {
         Ok(halves) if !bytes.is_ascii() => parse_halves(halves),
-        _ => match pkcs8::PrivateKeyInfo::try_from(bytes) {
+        _ => match pkcs8::PrivateKeyInfoRef::try_from(bytes) {
             Ok(info) => Ok(format::parse_pkcs8(&info)?),
             Err(_) => Err(ImportError::Unknown(bytes.len())),
         },

@@ -82,7 +82,7 @@ fn quoted(label: &str) -> String {
 /// Returns the file's lines without the spaces around them, and without a leading byte order mark.
 pub(crate) fn lines(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
-    bytes.split(|byte| [b'\n', b'\r'].contains(byte)).map(<[u8]>::trim_ascii)
+    bytes.split(|byte| b"\n\r".contains(byte)).map(<[u8]>::trim_ascii)
 }
 
 /// The label of a line that begins or ends a section.

@@ -22,7 +22,7 @@ fn guards_see_the_binarys_client_hello_whichever_provider_the_program_has() {
     let other = CryptoProvider {
         cipher_suites: vec![ring::cipher_suite::TLS13_CHACHA20_POLY1305_SHA256],
         kx_groups: vec![ring::kx_group::SECP384R1],
-        ..ring::default_provider()
+        ..rustbalance_types::tls::provider()
     };
     other.install_default().expect("the library has installed no provider");
     assert_eq!(of_this_program(), expected);

@@ -5,7 +5,6 @@
 //! [`LinkError::Astray`] is the error for a misaddressed message.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -72,7 +71,7 @@ pub(crate) async fn answer_vault(
 
 impl Member {
     /// Answers other machines, for as long as the future is polled.
-    pub(super) async fn answer_links(self, listener: LinkListener) -> Infallible {
+    pub(super) async fn answer_links(self, listener: LinkListener) -> ! {
         let handle = |stream, slot| {
             let member = self.clone();
             async move {

@@ -3,7 +3,6 @@
 //! each of them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -38,15 +37,15 @@ impl Member {
     ) -> bool {
         let is_removed = tokio::select! {
             is_removed = self.repeat_reports(id, report, serves) => is_removed,
-            never = self.keep_vote_link(id) => match never {},
+            never = self.keep_vote_link(id) => never,
         };
         self.round_trips.lock().remove(&id);
         is_removed
     }
 
     /// Keeps a link to member `id` open while both members vote.
-    async fn keep_vote_link(&self, id: MemberId) -> Infallible {
-        let Some(client) = self.client_for_member(id) else { return std::future::pending().await };
+    async fn keep_vote_link(&self, id: MemberId) -> ! {
+        let Some(client) = self.client_for_member(id) else { std::future::pending::<!>().await };
         let link = self.log.vote_links.insert(id, client);
         loop {
             let is_needed = self.log.votes(id) && self.log.votes(self.id()) && self.can_reach(id);

@@ -68,7 +68,7 @@ pub fn path(state_dir: &Path) -> PathBuf {
 pub fn load(state_dir: &Path, configured: ConfiguredCount) -> Option<TurboSetting> {
     let path = path(state_dir);
     match read(&path) {
-        Ok(saved) => Some(saved.chosen).filter(|_| saved.written == configured),
+        Ok(saved) => (saved.written == configured).then_some(saved.chosen),
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
         Err(error) => {
             tracing::warn!("cannot read {}: {error}; using [turbo]", path.display());

@@ -28,7 +28,7 @@ impl Attempt {
     pub(super) fn begin(group: Option<Arc<CoreGroup>>, relay: SocketAddr) -> Attempt {
         // A direct link (single onion mode) leads to a relay that a client has chosen. If such a
         // link fails, that says nothing about our guards.
-        let possible_guard = Some(relay).filter(|_| !crate::owner::opens_direct());
+        let possible_guard = (!crate::owner::opens_direct()).then_some(relay);
         let proxy = group.as_ref().and_then(|group| Some(group.proxy()?.address));
         let silent =
             |address| ConnectOutcome::Proxy(ProxyFailure { address, fault: ProxyFault::Silent });

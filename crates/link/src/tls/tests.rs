@@ -53,7 +53,8 @@ pub(crate) fn server(suite: SupportedCipherSuite, honest: bool) -> ServerConnect
     }
     let certificate = CertificateDer::from_pem_file(folder.path().join("certificate.pem"));
     let certified = CertifiedKey::new(vec![certificate.expect("it was written")], key);
-    let provider = CryptoProvider { cipher_suites: vec![suite], ..ring::default_provider() };
+    let provider =
+        CryptoProvider { cipher_suites: vec![suite], ..rustbalance_types::tls::provider() };
     let config = ServerConfig::builder_with_provider(provider.into())
         .with_protocol_versions(&[suite.version()])
         .expect("the suite has this version")
@@ -225,6 +226,7 @@ async fn client_hello(
 /// names the suites and the groups.
 #[test]
 fn the_client_hello_is_that_of_arti_with_ring_and_has_ten_suites_and_no_post_quantum_group() {
+    #[expect(deprecated, reason = "arti with ring has this provider")]
     let _ = ring::default_provider().install_default();
     rustbalance_runtime::Driver::new().expect("descriptors are left").block_on(async {
         let ours = client_hello(CoreRuntime.tls_connector()).await.expect("a ClientHello comes");

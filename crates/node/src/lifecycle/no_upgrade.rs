@@ -1,7 +1,6 @@
 //! Replaces `upgrade.rs` in a build without the feature `admin`. Such a build has no admin socket,
 //! so it never finds an old process, and no value of the types here exists.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use crate::services::registry::ServiceRegistry;
@@ -13,12 +12,12 @@ use rustbalance_tor::ArtiSettings;
 use super::context::ProcessContext;
 use crate::services::added::CheckedService;
 
-pub(crate) type Predecessor = Infallible;
+pub(crate) type Predecessor = !;
 
 pub(crate) enum OldProcess {}
 
 impl OldProcess {
-    pub(crate) async fn send(self: Arc<Self>, _: Revocation) -> Result<bool, Infallible> {
+    pub(crate) async fn send(self: Arc<Self>, _: Revocation) -> Result<bool, !> {
         match *self {}
     }
 }
@@ -61,6 +60,6 @@ pub(crate) async fn send_clients(
     old_process: Arc<OldProcess>,
     _: &ServiceRegistry,
     _: &str,
-) -> Result<(), Infallible> {
+) -> Result<(), !> {
     match *old_process {}
 }

@@ -40,7 +40,7 @@ impl InstanceEntry {
 
     /// Counts a stem as taken, if any is ready, before the client has reached the core.
     pub(crate) fn claim_stem(&self) {
-        let _ = self.ready_stems.fetch_update(Relaxed, Relaxed, |stems| stems.checked_sub(1));
+        let _ = self.ready_stems.try_update(Relaxed, Relaxed, |stems| stems.checked_sub(1));
     }
 
     /// Returns the instance's stage: whether it still serves, or how far its removal has got.

@@ -22,7 +22,7 @@ fn tls_server() -> BackendAddress {
     let der = PrivatePkcs8KeyDer::from([&PKCS8_HEAD[..], &[7_u8; 32][..]].concat());
     let key = ring::sign::any_eddsa_type(&der).expect("it is an Ed25519 key");
     let key = CertifiedKey::new(vec![CertificateDer::from(b"not verified".to_vec())], key);
-    let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let config = ServerConfig::builder_with_provider(Arc::new(rustbalance_types::tls::provider()))
         .with_safe_default_protocol_versions()
         .expect("ring has them")
         .with_no_client_auth()

@@ -3,7 +3,7 @@
 //! It is one multishot operation, which queues each new connection for the listener's task. It
 //! stops when too many connections wait, when accepting fails, or when the listener is dropped.
 
-use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
+use std::os::fd::{AsRawFd, FromRawFd, IntoRawFd, OwnedFd, RawFd};
 use std::sync::Arc;
 
 use io_uring::{opcode, squeue, types};
@@ -40,8 +40,8 @@ impl Accept {
         if let Err(error) = SockRef::from(&self.listener.fd).set_nonblocking(true) {
             return OpAttempt::Ended(Err(error.raw_os_error().unwrap_or(libc::EIO)));
         }
-        match socket::accept4(self.fd(), self.listener.flags) {
-            Ok(raw_fd) => OpAttempt::Continues { result: raw_fd as u32, is_drained: false },
+        match socket::accept4(&self.listener.fd, self.listener.flags) {
+            Ok(fd) => OpAttempt::Continues { result: fd.into_raw_fd() as u32, is_drained: false },
             Err(error) => OpAttempt::failed(error),
         }
     }

@@ -69,7 +69,7 @@ impl RequestError {
     pub fn lacks_vanguards(&self) -> bool {
         let RequestError::Circuit(CircuitLaunchError::Circuit(error)) = self else { return false };
         matches!(
-            error,
+            **error,
             tor_circmgr::Error::VanguardMgrInit(VanguardMgrError::BootstrapRequired { .. })
         )
     }
@@ -92,11 +92,11 @@ impl AsRef<ClientTunnel> for Tunnel {
 
 impl Tunnel {
     /// Open a directory stream (BEGIN_DIR) to the HSDir.
-    async fn begin_dir_stream(&self) -> tor_circmgr::Result<DataStream> {
-        match self {
-            Tunnel::Service(tunnel) => tunnel.begin_dir_stream().await,
-            Tunnel::Client(tunnel) => tunnel.begin_dir_stream().await,
-        }
+    async fn begin_dir_stream(&self) -> Result<DataStream, CircuitLaunchError> {
+        Ok(match self {
+            Tunnel::Service(tunnel) => tunnel.begin_dir_stream().await?,
+            Tunnel::Client(tunnel) => tunnel.begin_dir_stream().await?,
+        })
     }
 }
 
@@ -147,7 +147,7 @@ impl CircuitPool {
         let _counted = self.count_open(&tunnel.as_ref().unique_id());
         drop(netdir);
         let source = SourceInfo::from_tunnel(&tunnel).map_err(RequestError::Closed)?;
-        let mut stream = tunnel.begin_dir_stream().await.map_err(CircuitLaunchError::from)?;
+        let mut stream = tunnel.begin_dir_stream().await?;
         sent.store(true, Ordering::Relaxed);
         send_request(&CoreRuntime, request, &mut stream, source)
             .await

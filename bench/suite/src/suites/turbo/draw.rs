@@ -111,7 +111,7 @@ impl<'a> Draw<'a> {
 
     fn layers(&self, usage: RelayUse) -> impl Iterator<Item = [&[(&'a Relay, u32)]; 3]> {
         let vanguards = self.vanguards.chunks_exact(4 + usage.third_layer);
-        let clients = self.guards.chunks_exact(2).zip(vanguards).take(usage.clients);
+        let clients = self.guards.as_chunks::<2>().0.iter().zip(vanguards).take(usage.clients);
         clients.map(|(guards, vanguards)| [guards, &vanguards[..4], &vanguards[4..]])
     }
 }

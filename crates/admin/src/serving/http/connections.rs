@@ -4,7 +4,6 @@
 //! Thus silent connections cannot lock out a health check. A connection is idle until the head of
 //! its first request is complete, and again between an answer and the next request.
 
-use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io;
 use std::os::fd::AsFd as _;
@@ -211,11 +210,11 @@ async fn answer_requests(
             guard.set_idle_since(None);
         }
         let answer = async move {
-            let Ok::<Response, Infallible>(response) = response_future.await;
+            let Ok::<Response, !>(response) = response_future.await;
             if response.extensions().get::<EndlessBody>().is_none() {
                 guard.set_idle_since(Some(clock::now()));
             }
-            Ok::<_, Infallible>(response)
+            Ok::<_, !>(response)
         };
         Box::pin(answer) as Pin<Box<dyn Future<Output = _> + Send>>
     };

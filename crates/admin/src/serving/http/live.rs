@@ -7,7 +7,6 @@
 //! All pages share one snapshot, so each additional page costs only one write to its socket. A page
 //! that reads too slowly misses snapshots and gets the newest snapshot next.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -62,7 +61,7 @@ struct PageFeed {
 impl PageFeed {
     /// Wait for the next snapshot. Returns `None` if the login has ended, or the process is
     /// shutting down.
-    async fn next(mut self) -> Option<(Result<Bytes, Infallible>, PageFeed)> {
+    async fn next(mut self) -> Option<(Result<Bytes, !>, PageFeed)> {
         self.site.live.shutdown.run_until_cancelled(self.snapshots.changed()).await?.ok()?;
         if let Some(key) = &self.login {
             // Counts as a use of the login, and ends the stream if the login has ended.
