@@ -7,6 +7,7 @@
 //! * A machine whose clock is days off has no timely directory.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -29,7 +30,7 @@ use tor_linkspec::{OwnedCircTarget, RelayIds};
 use tor_netdir::NetDir;
 use tor_netdir::testnet::construct_custom_netdir_with_params;
 use tor_netdoc::doc::hsdesc::{HsDesc, IntroPointDesc};
-use tor_netdoc::doc::netstatus::{Lifetime, SharedRandVal};
+use tor_netdoc::doc::netstatus::{Lifetime, RelayWeight, SharedRandVal};
 use tor_netdoc::types::relay_flags::RelayFlag;
 
 use crate::backend::{Client, ClientKind};
@@ -107,10 +108,18 @@ impl Relays {
         let valid_after = SystemTime::UNIX_EPOCH + world::START - hour / 6;
         let lifetime = Lifetime::new(valid_after, valid_after + hour, valid_after + hour * 3);
         let netdir = construct_custom_netdir_with_params(
-            |_, node, consensus| {
+            |number, node, consensus| {
                 consensus.shared_rand_prev(9, SharedRandVal::from([1; 32]), None);
                 consensus.shared_rand_cur(9, SharedRandVal::from([2; 32]), None);
-                node.rs.add_flags(RelayFlag::HSDir);
+                // arti's test relays share five addresses, and a descriptor lists each only once.
+                let number = u8::try_from(number).expect("the test network has 40 relays");
+                node.rs = consensus.rs();
+                node.rs
+                    .identity([number; 20].into())
+                    .add_or_port(SocketAddr::from(([10, number, 0, 1], 9001)))
+                    .protos(Default::default())
+                    .set_flags(RelayFlag::Running | RelayFlag::Valid | RelayFlag::HSDir)
+                    .weight(RelayWeight::Measured(1000));
             },
             std::iter::empty::<(&str, i32)>(),
             Some(lifetime.expect("the times are in order")),
