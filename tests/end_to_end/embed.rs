@@ -123,14 +123,19 @@ fn build_gate(dir: &Path) -> PathBuf {
     let gate = dir.join("embed_gate");
     let mut rustc = Command::new("rustc");
     rustc.args(["--edition=2024", "-Cpanic=abort", "examples/embed_gate.rs", "-o"]).arg(&gate);
-    for name in ["axum", "rustbalance", "tokio"] {
-        let artifacts = messages.iter().filter(|message| message["target"]["name"] == name);
-        let files = artifacts.filter_map(|artifact| artifact["filenames"].as_array()).flatten();
-        let library = files.filter_map(Value::as_str).find(|file| file.ends_with(".rlib"));
-        rustc.arg(format!("--extern={name}={}", library.expect("cargo names the library")));
+    for message in &messages {
+        let name = message["target"]["name"].as_str().unwrap_or_default();
+        let files = message["filenames"].as_array().into_iter().flatten();
+        for file in files.filter_map(Value::as_str) {
+            let folder = Path::new(file).parent().expect("it is a file");
+            rustc.arg(format!("-Ldependency={}", folder.display()));
+            let is_library = file.ends_with(".rlib") || file.ends_with(".rmeta");
+            if is_library && ["axum", "rustbalance", "tokio"].contains(&name) {
+                rustc.arg(format!("--extern={name}={file}"));
+            }
+        }
     }
-    let libraries = Path::new(env!("CARGO_BIN_EXE_rustbalance")).with_file_name("deps");
-    run(rustc.arg(format!("-Ldependency={}", libraries.display())));
+    run(&mut rustc);
     gate
 }
 

@@ -31,7 +31,9 @@ use tor_netdir::NetDir;
 use tor_netdir::testnet::construct_custom_netdir_with_params;
 use tor_netdoc::doc::hsdesc::{HsDesc, IntroPointDesc};
 use tor_netdoc::doc::netstatus::{Lifetime, RelayWeight, SharedRandVal};
-use tor_netdoc::types::relay_flags::RelayFlag;
+use tor_netdoc::types::relay_flags::RelayFlag::{
+    Fast, Guard, HSDir, Running, Stable, V2Dir, Valid,
+};
 
 use crate::backend::{Client, ClientKind};
 use crate::orders;
@@ -117,8 +119,8 @@ impl Relays {
                 node.rs
                     .identity([number; 20].into())
                     .add_or_port(SocketAddr::from(([10, number, 0, 1], 9001)))
-                    .protos(Default::default())
-                    .set_flags(RelayFlag::Running | RelayFlag::Valid | RelayFlag::HSDir)
+                    .protos("DirCache=2".parse().expect("it is a protocol"))
+                    .set_flags(Running | Valid | V2Dir | Fast | Stable | Guard | HSDir)
                     .weight(RelayWeight::Measured(1000));
             },
             std::iter::empty::<(&str, i32)>(),

@@ -62,7 +62,8 @@ fn scratch() -> PathBuf {
 /// `target/debug`, or its like.
 fn profile_dir() -> PathBuf {
     let program = std::env::current_exe().expect("a test program is a file");
-    program.parent().and_then(Path::parent).expect("it stands in deps/").to_owned()
+    let build = program.ancestors().find(|folder| folder.ends_with("build"));
+    build.and_then(Path::parent).expect("Cargo keeps test programs below build/").to_owned()
 }
 
 /// Returns the output of `rustbalance status` with each folded sentence on one line.
