@@ -225,7 +225,7 @@ pub enum Rejection {
     #[error("too many tickets were used within an hour: try again later")]
     TooManyTickets,
     /// The machine has no ticket, and was never a member or was evicted.
-    #[error("this machine was never a member: it needs a ticket")]
+    #[error("this machine was evicted, or was never a member: it needs a ticket")]
     Stranger,
     /// Another process of the machine is a member.
     #[error("another process of this machine is a member")]

@@ -251,10 +251,8 @@ impl Membership {
     fn finish_rediscovery(&self, found: Result<Member, MemberError>) -> Option<Member> {
         match found {
             Ok(member) => Some(member),
-            Err(error @ MemberError::Refused(Rejection::Stranger)) => {
-                tracing::warn!(
-                    "this node was removed from its cluster, and needs a ticket: {error}"
-                );
+            Err(MemberError::Refused(Rejection::Stranger)) => {
+                tracing::warn!("this node was removed from its cluster, and needs a ticket");
                 self.file.set(None);
                 None
             }

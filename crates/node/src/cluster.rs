@@ -43,6 +43,7 @@ use rustbalance_types::sync::Mutex;
 use tokio::runtime::Builder;
 use tokio::sync::watch;
 
+use self::departure::Departure;
 use self::disturbance::{Disturbance, count_sound_nodes};
 use self::fence::NodeFence;
 use self::local_node::{LocalNode, POLL};
@@ -58,6 +59,7 @@ use crate::services::registry::{ServiceRegistry, ServiceShared, is_cluster_wide}
 use crate::traffic::listeners::Listeners;
 
 mod commands;
+mod departure;
 mod differences;
 mod disturbance;
 mod fence;
@@ -427,6 +429,7 @@ impl LocalNode {
         let mut grace = self.grace.clone();
         let mut last_logged = None;
         let mut disturbance = Disturbance::default();
+        let mut departure = Departure::default();
         loop {
             // Clients may know the points that this process or an earlier one has published. Such
             // points stay open for a grace period after the node ceases to be selected. Check at
@@ -454,6 +457,7 @@ impl LocalNode {
             let standing = selection::standing(cluster, self.hydra_mode);
             service.peer_state.note_standing(standing, clock::now());
             selection::follow_hsdirs(service, cluster, &mut grace);
+            departure = departure.follow(self.membership.is_in_no_cluster(), service);
             let permit_changed = async {
                 match lease {
                     Some(mut lease) => drop(lease.changed().await),

@@ -331,6 +331,11 @@ pub(crate) const CLUSTER_DOUBT_MARGIN_MS: u64 = 1000;
 #[cfg(feature = "cluster")]
 pub(crate) const CLUSTER_DISTURBANCE_SECONDS: u64 = 900;
 
+/// The points of a node that is no longer in its cluster answer for this long. The cluster has
+/// replaced the descriptor by then, even one with which that node had taken over.
+#[cfg(feature = "cluster")]
+pub(crate) const CLUSTER_DEPARTURE_SECONDS: u64 = 120;
+
 /// How long the command `cluster swap`, which replaces a published node with a standby node, waits
 /// for new descriptors. The publisher may have to wait for its next round of uploads.
 pub(crate) const CLUSTER_SWAP_SECONDS_MAX: u64 = 50;

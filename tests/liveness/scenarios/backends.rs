@@ -45,6 +45,14 @@ fn a_standby_that_is_cut_off_takes_over_from_unchecked_backends_that_drop_packet
 }
 
 #[test]
+fn a_node_that_is_cut_off_gives_up_its_visitors_if_its_unchecked_backend_hangs() {
+    scenario(tutorial(), |run| {
+        run.part(&run.listed());
+        break_the_drawn_backend(run, Fault::BackendHangs);
+    });
+}
+
+#[test]
 fn a_majority_without_backends_closes_no_point_of_the_node_that_has_one() {
     scenario(Setup::lan(3, ROULETTE), |run| {
         let site = run.listed();

@@ -89,6 +89,15 @@ fn a_cluster_replaces_the_descriptor_of_an_evicted_node_that_has_taken_over_and_
     });
 }
 
+#[test]
+fn an_evicted_node_without_a_backend_gives_up_its_visitors() {
+    scenario(Setup { has_checks: false, ..Setup::lan(3, "") }, |run| {
+        evict(run, C);
+        run.inject(C, Fault::Backend);
+        await_served(run, &BTreeSet::from([A, B]), Bound::MAJORITY);
+    });
+}
+
 /// The last running machine is the only voter. The stopped ones cannot tell whether it lives.
 #[test]
 fn machines_that_restart_without_the_last_voter_are_the_only_majority_and_raise_no_alarm() {

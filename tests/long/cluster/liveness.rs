@@ -61,8 +61,9 @@ impl DrawnCluster {
         let backends = vec![vec![backend.to_string()]; count];
         let (nodes, key) = cluster_by(&lab, &backends, Keys::Granted, &|listen| {
             let spec = more(listen);
-            // An empty line stands for the default checks.
-            Spec { turbo_lines: spec.turbo_lines + TUTORIAL, port_lines: "\n".to_owned(), ..spec }
+            // With a line, even an empty one, the node does not get the tests' quick checks.
+            let port_lines = spec.port_lines + "\n";
+            Spec { turbo_lines: spec.turbo_lines + TUTORIAL, port_lines, ..spec }
         });
         let onion = nodes[0].service.onion.clone();
         let mut cluster = DrawnCluster { nodes, drawn: Vec::new(), backend, onion, _key: key, lab };
@@ -202,16 +203,27 @@ fn a_planned_stop_of_the_drawn_node_loses_no_visitor() {
     assert_eq!(lost, 0, "{}", cluster.logs());
 }
 
+/// Cuts the drawn node and the web server off from the others. Returns how many visitors were lost.
+fn cut_off_with_the_web_server(cluster: &DrawnCluster) -> usize {
+    let standbys = cluster.standbys();
+    let mut matches = between_ports(&cluster.nodes, &between(&[&cluster.drawn, &standbys]));
+    matches.extend(cluster.packets_to_backend(&standbys));
+    cluster.recovers_from(|| drop_packets(&matches))
+}
+
 #[test]
 fn the_drawn_node_is_cut_off_together_with_the_only_web_server() {
     let Some(cluster) = DrawnCluster::of(3) else { return };
-    let DrawnCluster { nodes, drawn, .. } = &cluster;
-    let standbys = cluster.standbys();
-    let mut matches = between_ports(nodes, &between(&[drawn, &standbys]));
-    matches.extend(cluster.packets_to_backend(&standbys));
-    let lost = cluster.recovers_from(|| drop_packets(&matches));
-    let has_closed = |node: &usize| nodes[*node].service.log().contains("points of absent node");
-    assert!(lost == 0 && !standbys.iter().any(has_closed), "{}", cluster.logs());
+    cut_off_with_the_web_server(&cluster);
+}
+
+#[test]
+fn a_majority_whose_checks_fail_leaves_the_node_with_the_only_web_server_alone() {
+    let checked = |_| Spec { port_lines: "[service.port.check]".to_owned(), ..Spec::default() };
+    let Some(cluster) = DrawnCluster::start(3, &checked) else { return };
+    let lost = cut_off_with_the_web_server(&cluster);
+    let has_closed = |node: &usize| cluster.nodes[*node].service.log().contains("of absent node");
+    assert!(lost == 0 && !cluster.standbys().iter().any(has_closed), "{}", cluster.logs());
 }
 
 #[test]

@@ -129,7 +129,8 @@ impl Fence for NodeFence {
         let ports = service.proxy.port_states();
         let open = ports.iter().find(|(_, state)| *state == BackendAvailability::Open);
         let port = open.or(ports.first()).map(|(port, _)| *port);
-        Some(Partition { role, ability: self.local_node.side_ability(&service), port })
+        let ability = self.local_node.side_ability(&service);
+        Some(Partition { role, ability, is_silent: is_side_silent(&service), port })
     }
 
     fn shared_point(&self, id: u32) -> Option<([u8; 32], Arc<SecretText>)> {
@@ -155,6 +156,12 @@ pub(super) fn can_side_serve(service: &ServiceShared) -> bool {
     let standing = service.standing.lock().clone();
     let serves_here = !fails_here && standing.own() != BackendStanding::Unreachable;
     serves_here || percent_elsewhere(&service.service, &standing) > 0
+}
+
+/// Whether no backend of this node, or of a node that it hears, is known to answer.
+pub(super) fn is_side_silent(service: &ServiceShared) -> bool {
+    let standing = service.standing.lock();
+    !standing.own().serves() && !standing.elsewhere().is_some_and(BackendStanding::serves)
 }
 
 /// Whether this node may have lost its backends together with a member that has just fallen silent.

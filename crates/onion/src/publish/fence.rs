@@ -49,6 +49,8 @@ pub struct Partition {
     pub role: PartitionRole,
     /// Whether a machine of this side reaches Tor and a backend.
     pub ability: SideAbility,
+    /// Whether no backend of this side is known to answer requests. Clients can cause that.
+    pub is_silent: bool,
     /// The port to which visits open a stream.
     pub port: Option<u16>,
 }
@@ -57,6 +59,11 @@ impl Partition {
     /// Whether this side may displace another.
     pub fn can_serve(&self) -> bool {
         self.ability == SideAbility::Able
+    }
+
+    /// Whether clients are better off with the descriptor of another side, if there is one.
+    pub(crate) fn loses_clients(&self) -> bool {
+        self.ability == SideAbility::Unable || self.is_silent
     }
 }
 

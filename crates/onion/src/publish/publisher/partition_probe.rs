@@ -324,8 +324,8 @@ impl Publisher {
     fn partition(&self) -> Option<Partition> {
         let permit = &self.service.permit;
         // A program's own fence says only through the permit that the machine is alone.
-        let alone =
-            Partition { role: PartitionRole::Prober, ability: SideAbility::Able, port: None };
+        let role = PartitionRole::Prober;
+        let alone = Partition { role, ability: SideAbility::Able, is_silent: false, port: None };
         let partition = self.fence.as_ref().and_then(|fence| fence.partition());
         let partition =
             partition.filter(|side| side.role != PartitionRole::Watcher || side.can_serve());
@@ -336,7 +336,9 @@ impl Publisher {
 
     /// Whether clients can still come to this machine, although its side cannot serve them.
     fn may_close_own_points(&self, partition: Partition) -> bool {
-        partition.ability == SideAbility::Unable && self.service.has_open_points()
+        partition.role != PartitionRole::Watcher
+            && partition.loses_clients()
+            && self.service.has_open_points()
     }
 
     fn rank(&self) -> u64 {
@@ -477,7 +479,7 @@ impl Publisher {
             "the HSDirs have this node's own descriptor, without its last change"
         } else {
             let Some(newest) = newest else { return };
-            if partition.ability == SideAbility::Unable && newest.is_of_other_side() {
+            if partition.loses_clients() && newest.is_of_other_side() {
                 // A client whose stream is refused here would not fetch the other side's
                 // descriptor.
                 self.service.table.retire_points(now);

@@ -162,7 +162,7 @@ impl Fence for Machine {
             let alone = sides.alone.contains_key(&self.1).then_some(PartitionRole::Prober);
             let role = alone.or(sides.watches.then_some(PartitionRole::Watcher))?;
             let ability = sides.inability.unwrap_or(SideAbility::Able);
-            Some(Partition { role, ability, port: Some(80) })
+            Some(Partition { role, ability, is_silent: false, port: Some(80) })
         })
     }
 
