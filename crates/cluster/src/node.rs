@@ -316,6 +316,7 @@ impl Node {
         let end = tokio::select! {
             end = self.report_to_members() => end,
             () = self.lead() => End::Failed,
+            () = self.pause_lone_heartbeats() => End::Failed,
             () = self.hold_permit() => End::Failed,
             () = self.watch_renewals() => End::Failed,
             () = self.wait_for_isolation() => End::Alone,

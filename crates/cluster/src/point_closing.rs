@@ -279,7 +279,9 @@ impl OwnerRecord {
         for (machine, peer) in view.peers.iter().filter(|(machine, _)| **machine != owner) {
             let Some(report) = &peer.report else { continue };
             is_first &= view.me < *machine || !report.offers.contains(&owner);
-            votes += usize::from(report.absent.contains(&owner));
+            // A process reports only on machines that it has known as members.
+            votes +=
+                usize::from(report.absent.contains(&owner) || !view.peers.contains_key(&owner));
         }
         if !view.accepted.is_empty() {
             absence.is_replaced =

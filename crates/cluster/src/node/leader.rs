@@ -51,6 +51,20 @@ impl Node {
         }
     }
 
+    /// Sends no heartbeats while this member reaches no majority of the voters. Otherwise the
+    /// members that it still reaches would vote for no other leader.
+    pub(super) async fn pause_lone_heartbeats(&self) {
+        loop {
+            tokio::time::sleep(crate::ticks::until_next(POLL)).await;
+            let voters = self.member.log().voters();
+            let is_reached =
+                |id: &&MemberId| **id == self.member.id() || self.member.can_reach(**id);
+            self.member
+                .log()
+                .set_heartbeats(2 * voters.iter().filter(is_reached).count() > voters.len());
+        }
+    }
+
     /// Returns a voter that should lead instead, if a majority of other voters answers this
     /// member's requests while no member's report arrives. Such a leader can still commit. It would
     /// take all other nodes for dead, and publish itself in their place.

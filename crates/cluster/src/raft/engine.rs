@@ -37,9 +37,9 @@ pub(super) fn config(pace: Pace) -> Config {
         election_timeout_min: ms(CLUSTER_ELECTION_MS_MIN),
         election_timeout_max: ms(CLUSTER_ELECTION_MS_MAX),
         enable_pre_vote: Some(true),
-        // A leader that has lost its majority pauses its heartbeats. Otherwise the members that it
-        // still reaches would vote for no other. This is the shortest pause that openraft accepts.
-        quorum_loss_probe_interval: Some(2 * ms(CLUSTER_ELECTION_MS_MAX)),
+        // That pause of the heartbeats would also end a new leader whose links are still being
+        // made. `Node::pause_lone_heartbeats` goes by the members' reports instead.
+        quorum_loss_probe_interval: None,
         // A snapshot is sent on a separate link, and may be several megabytes long.
         install_snapshot_timeout: ms(CLUSTER_SNAPSHOT_MS_MAX),
         max_payload_entries: CLUSTER_ENTRIES_MAX,
@@ -188,6 +188,11 @@ impl RaftLog {
                 reply(link, route, raft.install_full_snapshot(vote, snapshot).await).await
             }
         }
+    }
+
+    /// Sets whether this member sends heartbeats while it leads.
+    pub(crate) fn set_heartbeats(&self, are_sent: bool) {
+        self.raft.runtime_config().heartbeat(are_sent);
     }
 
     /// Whether this member leads.
