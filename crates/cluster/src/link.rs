@@ -156,6 +156,12 @@ pub(crate) fn pkcs8(seed: &[u8; 32]) -> Zeroizing<Vec<u8>> {
     Zeroizing::new([&prefix[..], seed].concat())
 }
 
+/// Returns the cryptography of a link. With further groups, rustls's server would prefer one for
+/// which its client sends no key, and each link would take another round trip.
+fn link_provider() -> Arc<CryptoProvider> {
+    Arc::new(CryptoProvider { kx_groups: vec![ring::kx_group::X25519], ..tls::provider() })
+}
+
 /// Whether `signature` is a valid signature of `message` by the key `machine`.
 pub(crate) fn is_signed(machine: Name32, message: &[u8], signature: &[u8]) -> bool {
     let mapping = tls::provider().signature_verification_algorithms.mapping;
@@ -326,7 +332,7 @@ impl Link {
         machine: Name32,
         token: Option<&str>,
     ) -> Result<Link, LinkError> {
-        let config = ClientConfig::builder_with_provider(Arc::new(tls::provider()))
+        let config = ClientConfig::builder_with_provider(link_provider())
             .with_protocol_versions(&[&version::TLS13])
             .map_err(io::Error::other)?
             .dangerous()
@@ -354,7 +360,7 @@ impl Link {
     /// Runs the server's side of the handshake. Accepts a peer with any key.
     pub(crate) async fn accept(stream: PeerSocket, identity: &Identity) -> Result<Link, LinkError> {
         let key = Arc::clone(&identity.key);
-        let config = ServerConfig::builder_with_provider(Arc::new(tls::provider()))
+        let config = ServerConfig::builder_with_provider(link_provider())
             .with_protocol_versions(&[&version::TLS13])
             .map_err(io::Error::other)?
             .with_client_cert_verifier(AnyKeyVerifier::new())

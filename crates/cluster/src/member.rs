@@ -125,6 +125,9 @@ struct ReceivedReport {
     traffic: Option<(u64, u64)>,
 }
 
+/// A connection to a leader, and that leader's ID.
+type LeaderConnection = tokio::sync::Mutex<Option<(MemberId, MemberClient)>>;
+
 /// The onion addresses and introduction points that a member serves.
 pub type Serves = Arc<Vec<Served>>;
 
@@ -189,8 +192,9 @@ pub struct Member {
     clients: Arc<AtomicU64>,
     /// Bytes per second from and to this member's clients.
     traffic: Arc<Mutex<Option<(u64, u64)>>>,
-    /// The connection by which the last command went to the leader.
-    to_leader: Arc<tokio::sync::Mutex<Option<(MemberId, MemberClient)>>>,
+    /// The connections by which the last commands went to the leader. On a long route, the
+    /// renewals of the permit keep one of them busy.
+    to_leader: Arc<[LeaderConnection; 2]>,
     /// Connections on which this member asks other members to serve some of its onion clients.
     referral_links: Arc<tokio::sync::Mutex<BTreeMap<MemberId, MemberClient>>>,
     /// The same counter as [`Host::wrong_frames`].
@@ -444,9 +448,9 @@ impl Member {
         let committed = match self.commit_if_leader(written.clone()).await? {
             Wrote::Committed(index, outcome) => Some((index, outcome)),
             Wrote::Elsewhere(Some((leader, peer))) => {
-                // Reuse the connection to the leader, unless a concurrent command has taken it.
+                // Reuse a connection to the leader, unless concurrent commands have taken them.
                 let mut spare = None;
-                let mut kept = self.to_leader.try_lock();
+                let mut kept = self.to_leader.iter().find_map(|slot| slot.try_lock().ok());
                 let slot = kept.as_deref_mut().unwrap_or(&mut spare);
                 slot.take_if(|(id, _)| *id != leader);
                 let (_, client) =
