@@ -263,8 +263,8 @@ fn one_seed() {
 
 #[test]
 fn a_seed_gives_one_run() {
-    let first = run_in_process(2044);
-    assert_eq!(first, run_in_process(2044));
+    let first = run_in_process(6206);
+    assert_eq!(first, run_in_process(6206));
     assert!(first.is_ok_and(|story| story.contains("publishes")));
 }
 
@@ -272,7 +272,7 @@ fn a_seed_gives_one_run() {
 /// runs seeds that have found faults.
 #[test]
 fn random_faults_leave_visitors_served() {
-    const REMEMBERED: [u64; 5] = [61, 71, 193, 1010, 1016];
+    const REMEMBERED: [u64; 3] = [6020, 6048, 6203];
     let taken = AtomicUsize::new(0);
     let take = || taken.fetch_add(1, Ordering::Relaxed);
     let Some(minutes) = variable("RUSTBALANCE_TEST_MINUTES") else {

@@ -178,6 +178,15 @@ fn a_dead_owner_that_is_evicted_early_loses_its_points_and_is_then_forgotten() {
 }
 
 #[test]
+fn a_survivor_that_has_restarted_since_the_owner_was_a_member_counts_for_the_majority() {
+    let mut survivors = Survivors::new(2);
+    survivors.run(5);
+    survivors.is_owner_member = false;
+    survivors.all[1].closing = PointClosing::default();
+    assert_eq!(survivors.run(60), [3, 0]);
+}
+
+#[test]
 fn only_a_published_survivor_closes_and_the_next_draw_closes_only_the_rest() {
     let mut survivors = Survivors::new(2);
     survivors.all[0].role = ClosingRole::Unpublished;
