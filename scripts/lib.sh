@@ -338,7 +338,8 @@ install_packages() {
             install --yes --no-install-recommends "$@"
 }
 
-# Installs what tests/browser needs. Debian has no Node.js that is new enough.
+# Installs what tests/browser needs. Debian has no Node.js that is new enough. Playwright stays at
+# 1.64, since later ones send a command that Firefox ESR 153 lacks, and Tor Browser is an ESR.
 ensure_browser() {
     local folder=$REPO/tests/browser log
     if ! command -v npm >/dev/null; then

@@ -18,6 +18,8 @@ const RELAYS_NOTICE: Duration = Duration::from_secs(925);
 const CLOSED_AGAIN: Duration = Duration::from_secs(600 + 30);
 /// A flooded node has left its share of the descriptor to another listed node within this time.
 const SHARE_GIVEN_UP: Duration = Duration::from_secs(90);
+/// Survivors that are no majority form a cluster after `island_after_s` and `refound_after_s`.
+const REFOUNDED: Duration = Duration::from_secs(10 + 60);
 /// A node tries a backend that hangs for this long, and rests for longer than `TRIAL_GAP`.
 const TRIAL: Duration = Duration::from_secs(5);
 const TRIAL_GAP: Duration = Duration::from_secs(45);
@@ -94,6 +96,9 @@ fn of_dead_point(
     if stays_beside_served_points(world, claim, visit) {
         return Some("without a majority, dead points stay beside points that serve");
     }
+    if waits_for_refounding(world, claim, visit) {
+        return Some("survivors without a majority first form a cluster");
+    }
     if !visit.is_returning {
         return None;
     }
@@ -108,6 +113,21 @@ fn of_dead_point(
     };
     let can_close = world.relays.listed().iter().any(has_keys);
     (!can_close).then_some("no published survivor has the keys that close a point")
+}
+
+/// Whether the core's visits have got through to another survivor, which it took for absent.
+fn waits_for_refounding(world: &World, claim: &Claim, visit: &Visit) -> bool {
+    let is_due = visit.began_at >= claim.since + REFOUNDED + Bound::CUT_OFF_BEFORE.of(visit);
+    let is_listed_beside = |member: &usize| {
+        let mut listed = visit.descriptor.iter().flat_map(|descriptor| &descriptor.owners);
+        listed.any(|other| {
+            other != member
+                && world.are_in_contact(*member, *other)
+                && opens_streams(&world.machines[*other])
+        })
+    };
+    let is_minority = |member: &usize| world.machines[*member].in_majority_at <= claim.since;
+    !is_due && claim.core.iter().all(is_minority) && claim.core.iter().any(is_listed_beside)
 }
 
 /// Whether the core's visits get through to a listed machine that the core cannot reach. If that is

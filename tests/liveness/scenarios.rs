@@ -113,6 +113,15 @@ fn a_change_is_published_although_the_publishers_disk_fails() {
     });
 }
 
+#[test]
+fn two_survivors_of_four_drop_the_dead_points_once_they_are_a_cluster() {
+    scenario(Setup { has_checks: false, ..Setup::lan(4, "") }, |run| {
+        [2, 3].into_iter().for_each(|machine| run.inject(machine, Fault::Power));
+        let survivors = BTreeSet::from([0, 1]);
+        run.await_that("only survivors are listed", 70 + 160, |run| run.listed() == survivors);
+    });
+}
+
 /// `rules::check_visit` counts.
 #[test]
 fn a_node_that_is_cut_off_for_half_an_hour_visits_the_other_one_seldom() {

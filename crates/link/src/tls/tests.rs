@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use futures::executor::block_on;
 use futures::io::AllowStdIo;
+use rustls::crypto::ring::kx_group;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -226,8 +227,10 @@ async fn client_hello(
 /// names the suites and the groups.
 #[test]
 fn the_client_hello_is_that_of_arti_with_ring_and_has_ten_suites_and_no_post_quantum_group() {
+    // The order of rustls 0.23.46, which later versions have changed.
+    let kx_groups = vec![kx_group::X25519, kx_group::SECP256R1, kx_group::SECP384R1];
     #[expect(deprecated, reason = "arti with ring has this provider")]
-    let _ = ring::default_provider().install_default();
+    let _ = CryptoProvider { kx_groups, ..ring::default_provider() }.install_default();
     rustbalance_runtime::Driver::new().expect("descriptors are left").block_on(async {
         let ours = client_hello(CoreRuntime.tls_connector()).await.expect("a ClientHello comes");
         let artis = client_hello(RustlsProvider::default().tls_connector()).await;

@@ -65,9 +65,13 @@ async fn carried(proxy: &Arc<ServiceProxy>, accept: impl Future<Output = ()>) ->
 #[tokio::test]
 async fn localhost_is_both_loopback_addresses_without_a_look_up() {
     for ip in ["127.0.0.1", "[::1]"] {
-        let listener = tokio::net::TcpListener::bind(format!("{ip}:0")).await;
-        let listener = listener.expect("loopback is up");
-        let port = listener.local_addr().expect("it is bound").port();
+        // Keeps other tests from listening on the same port of IPv4.
+        let reserved = tokio::net::TcpSocket::new_v4().expect("descriptors are left");
+        reserved.set_reuseaddr(true).expect("it is a socket");
+        reserved.bind(([127, 0, 0, 1], 0).into()).expect("loopback is up");
+        let port = reserved.local_addr().expect("it is bound").port();
+        let listener = tokio::net::TcpListener::bind(format!("{ip}:{port}")).await;
+        let listener = listener.expect("the port is reserved");
         let proxy =
             ServiceProxy::for_tests(vec![port_80(vec![BackendAddress::Localhost { port }])]);
         // No task that looks names up runs here.

@@ -62,12 +62,7 @@ impl HsdirFinding {
         published: &DescriptorHistory,
         fence: Option<&dyn Fence>,
     ) -> HsdirFinding {
-        let instances = service.table.instance_points();
-        let is_ours = |point: &IntroPointDesc| {
-            let mut ours = instances.iter().flat_map(|entry| entry.points.iter());
-            ours.any(|own| own.ipt_sid_key() == point.ipt_sid_key())
-        };
-        let (ours, others): (Vec<_>, Vec<_>) = descriptor.points.into_iter().partition(is_ours);
+        let (ours, others) = part_by_side(descriptor.points, service);
         // The remaining points of a descriptor from here are ones that this side has replaced.
         let has_absent_owner = |point: &IntroPointDesc| {
             let id = short_point_id(point.ipt_sid_key());
@@ -90,6 +85,11 @@ impl HsdirFinding {
         }
     }
 
+    /// Takes the points out of `others` whose machines this one has come to reach.
+    pub(super) fn follow_side(&mut self, service: &Service) {
+        (_, self.others) = part_by_side(std::mem::take(&mut self.others), service);
+    }
+
     /// Whether a machine with this `role` has to find out if the descriptor's points serve.
     pub(super) fn calls_for_visits(&self, role: PartitionRole) -> bool {
         let is_foreign = match role {
@@ -109,6 +109,18 @@ impl HsdirFinding {
     pub(super) fn is_of_other_side(&self) -> bool {
         !self.is_own && (!self.is_known || !(self.lists_this_side || self.others.is_empty()))
     }
+}
+
+/// Returns the `points` of this machine and of those that it reaches, and the other ones.
+fn part_by_side(
+    points: Vec<IntroPointDesc>,
+    service: &Service,
+) -> (Vec<IntroPointDesc>, Vec<IntroPointDesc>) {
+    let instances = service.table.instance_points();
+    points.into_iter().partition(|point| {
+        let mut ours = instances.iter().flat_map(|entry| entry.points.iter());
+        ours.any(|own| own.ipt_sid_key() == point.ipt_sid_key())
+    })
 }
 
 impl HsdirFindings {
