@@ -70,6 +70,12 @@ async function step(name, run) {
   }
 }
 
+/** Replace the number of instances by the keyboard. In Firefox, `fill` appends to a number. */
+async function typeInstances(text) {
+  await page.press("#turbo-instances", "Control+a");
+  await page.keyboard.type(text);
+}
+
 function check(holds, message) {
   if (!holds) throw new Error(message);
 }
@@ -258,7 +264,7 @@ async function withScript() {
   });
   await step("live updates leave fields, focus and open details alone", async () => {
     await page.click(".numbers > summary");
-    await page.fill("#turbo-instances", "3");
+    await typeInstances("3");
     // As a warning above the form that the next update no longer has.
     await page.evaluate(() => document.getElementById("turbo").before(document.createElement("ul")));
     await updates(3);
@@ -283,7 +289,7 @@ async function withScript() {
   });
   await step("Turbo goes on with one instance", async () => {
     await page.check("#turbo-enabled");
-    await page.fill("#turbo-instances", "1");
+    await typeInstances("1");
     await apply(ONE);
     await aggregating(1, true);
   });

@@ -157,5 +157,6 @@ fn opens_streams(machine: &Machine) -> bool {
 /// Whether `machine` cannot be in one cluster with the core.
 fn is_apart(world: &World, claim: &Claim, machine: usize) -> bool {
     world.machines[machine].standing != Standing::Admitted
+        || (!claim.fits_profile && claim.core.iter().any(|member| *member != machine))
         || claim.core.iter().any(|member| !world.are_in_contact(*member, machine))
 }

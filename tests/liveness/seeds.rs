@@ -263,8 +263,8 @@ fn one_seed() {
 
 #[test]
 fn a_seed_gives_one_run() {
-    let first = run_in_process(6206);
-    assert_eq!(first, run_in_process(6206));
+    let first = run_in_process(6404);
+    assert_eq!(first, run_in_process(6404));
     assert!(first.is_ok_and(|story| story.contains("publishes")));
 }
 

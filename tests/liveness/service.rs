@@ -27,6 +27,8 @@ pub(crate) struct Claim {
     pub core: BTreeSet<usize>,
     /// Whether the core is a majority, with round trips that let it have a leader.
     pub is_majority: bool,
+    /// Whether the round trips are short enough for machines to find each other.
+    pub fits_profile: bool,
     pub bound: Bound,
     /// The time of the last fault.
     pub since: Duration,
@@ -48,8 +50,9 @@ impl Claim {
     pub(crate) fn new(run: &Run, core: &BTreeSet<usize>, bound: Bound) -> Claim {
         world::with(|world| {
             world.tell(format_args!("the core is {core:?}; {bound:?}"));
-            let is_majority = world.is_majority(core.len()) && run.setup.fits_profile();
-            Claim { core: core.clone(), is_majority, bound, since: world::now() }
+            let fits_profile = run.setup.fits_profile();
+            let is_majority = world.is_majority(core.len()) && fits_profile;
+            Claim { core: core.clone(), is_majority, fits_profile, bound, since: world::now() }
         })
     }
 
