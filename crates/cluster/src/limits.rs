@@ -163,6 +163,9 @@ pub(crate) const SHARED_POINTS_MAX: usize = 4096;
 pub(crate) const CLOSING_ABSENCE_SECONDS: u64 = 10;
 /// The same for a machine that has announced an upgrade or a stop, and is still a member.
 pub(crate) const CLOSING_LEAVING_SECONDS: u64 = 25;
+/// A point that its owner no longer shares is kept this long. The owner may have given it up
+/// because it is losing Tor, and is absent by then.
+pub(crate) const CLOSING_WITHDRAWN_SECONDS: u64 = 30;
 /// The shortest time between two closings of one point.
 pub const CLOSING_REPEAT_SECONDS: u64 = 600;
 /// A member's attempts at one point in one absence.

@@ -32,6 +32,7 @@ use crate::protocol::shared_points::ClosingReport;
 
 const ABSENCE: Duration = Duration::from_secs(limits::CLOSING_ABSENCE_SECONDS);
 const LEAVING_ABSENCE: Duration = Duration::from_secs(limits::CLOSING_LEAVING_SECONDS);
+const WITHDRAWN: Duration = Duration::from_secs(limits::CLOSING_WITHDRAWN_SECONDS);
 const REPEAT: Duration = Duration::from_secs(limits::CLOSING_REPEAT_SECONDS);
 
 /// An introduction point that is or was published, as its owner shares it.
@@ -102,6 +103,8 @@ struct OwnerRecord {
     offline_since: Option<Instant>,
     /// The points in the order in which they are closed.
     points: Vec<SharedPoint>,
+    /// When the owner ceased to share some of `points`. Their relays may not know of their end.
+    withdrawn_at: BTreeMap<u32, Instant>,
     /// The points that were closed within [`REPEAT`], in any absence.
     closed_at: BTreeMap<u32, Instant>,
     absence: Option<Absence>,
@@ -128,8 +131,8 @@ impl PointClosing {
     pub(crate) fn set_points(&mut self, owner: Name32, mut points: Vec<SharedPoint>, now: Instant) {
         if self.report.request.is_some() {
             points.retain(|point| point.text.expose().len() <= limits::CLUSTER_TEXT_BYTES_MAX);
-            points.truncate(limits::SHARED_POINTS_PER_SERVICE_MAX);
-            self.owners.entry(owner).or_insert_with(|| OwnerRecord::new(now)).points = points;
+            let record = self.owners.entry(owner).or_insert_with(|| OwnerRecord::new(now));
+            record.set_points(points, now);
         }
     }
 
@@ -151,6 +154,7 @@ impl PointClosing {
             owner.points.retain(|point| is_open && now < point.expires);
             owner.closed_at.retain(|_, closed_at| now < *closed_at + REPEAT);
             owner.follow_presence(*machine, view, now);
+            owner.forget_withdrawn(now);
             let reports = view.peers.values().filter_map(|peer| peer.report.as_ref());
             for closed in reports.filter_map(|report| report.closed.get(machine)) {
                 owner.note_closed_by_peer(closed, now);
@@ -233,8 +237,27 @@ impl OwnerRecord {
             heard_at: now,
             offline_since: None,
             points: Vec::new(),
+            withdrawn_at: BTreeMap::new(),
             closed_at: BTreeMap::new(),
             absence: None,
+        }
+    }
+
+    fn set_points(&mut self, mut points: Vec<SharedPoint>, now: Instant) {
+        let shared = BTreeSet::from_iter(points.iter().map(|point| point.id));
+        points.extend(self.points.drain(..).filter(|point| !shared.contains(&point.id)));
+        points.truncate(limits::SHARED_POINTS_PER_SERVICE_MAX);
+        let withdrawn = points.iter().map(|point| point.id).filter(|id| !shared.contains(id));
+        let since = |id| (id, self.withdrawn_at.get(&id).copied().unwrap_or(now));
+        self.withdrawn_at = withdrawn.map(since).collect();
+        self.points = points;
+    }
+
+    /// Drops the points that the owner has withdrawn a while ago, unless it is absent.
+    fn forget_withdrawn(&mut self, now: Instant) {
+        if self.absence.is_none() {
+            let is_recent = |at: &Instant| now < *at + WITHDRAWN;
+            self.points.retain(|point| self.withdrawn_at.get(&point.id).is_none_or(is_recent));
         }
     }
 

@@ -272,6 +272,19 @@ fn a_side_that_becomes_unable_stops_closing_and_needs_a_new_confirmation() {
 }
 
 #[test]
+fn a_point_that_its_owner_has_given_up_just_before_it_lost_tor_is_closed_too() {
+    for (seconds_between, closed) in [(5, 3), (40, 1)] {
+        let mut survivors = Survivors::new(1);
+        survivors.all[0].hears_owner = true;
+        let now = survivors.now;
+        survivors.all[0].closing.set_points(OWNER, vec![point(1, 88, now)], now);
+        survivors.run(seconds_between);
+        survivors.is_owner_offline = true;
+        assert_eq!(survivors.run(60), [closed], "after {seconds_between} s");
+    }
+}
+
+#[test]
 fn the_points_of_an_owner_that_reaches_no_relay_are_closed_on_its_own_word() {
     let mut survivors = Survivors { is_owner_offline: true, ..Survivors::new(1) };
     survivors.all[0].hears_owner = true;
