@@ -11,6 +11,9 @@
 //!
 //! mimalloc keeps a freed block's pages for a second or more. The pages of a huge block go back to
 //! the kernel at once, or two runs of scrypt in a row would hold twice 256 MiB.
+//!
+//! A block that shrinks by less than half stays where it is. `age` shrinks the buffer of a key that
+//! it has decrypted, and a move would leave that key in freed memory.
 
 #![expect(unsafe_code, reason = "the calls of mimalloc")]
 
@@ -124,6 +127,9 @@ unsafe impl GlobalAlloc for Allocator {
     // SAFETY: by the trait's contract, the block is one of ours, with this layout, and the size is
     // not zero.
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        if layout.size() < HUGE_BYTES && (layout.size() / 2..=layout.size()).contains(&size) {
+            return block;
+        }
         let alignment = layout.align();
         // SAFETY: the caller guarantees the conditions above. The new block is aligned as `alloc`
         // would align it.
@@ -175,6 +181,18 @@ mod tests {
         let kept = held();
         let freed = (BLOCKS * layout.size()) as u64;
         assert!(used > freed && kept < freed / 2, "{used} bytes were held, then {kept}");
+    }
+
+    #[test]
+    fn a_key_that_loses_its_tag_does_not_move() {
+        let [with_tag, key] = [112, 96].map(|size| Layout::array::<u8>(size).expect("it is small"));
+        // SAFETY: no size is zero, and the block is freed once, with its last layout.
+        unsafe {
+            let block = Allocator.alloc(with_tag);
+            let shrunk = Allocator.realloc(block, with_tag, key.size());
+            assert_eq!(shrunk, block);
+            Allocator.dealloc(shrunk, key);
+        }
     }
 
     /// Blocks of every size up to 1100 and every alignment up to 64, many of each alive at once:
