@@ -12,7 +12,7 @@ use rustbalance_tor::ArtiSettings;
 use super::context::ProcessContext;
 use crate::services::added::CheckedService;
 
-pub(crate) type Predecessor = !;
+pub(crate) enum Predecessor {}
 
 pub(crate) enum OldProcess {}
 
