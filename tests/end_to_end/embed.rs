@@ -127,7 +127,7 @@ fn build_gate(dir: &Path) -> PathBuf {
         let name = message["target"]["name"].as_str().unwrap_or_default();
         let files = message["filenames"].as_array().into_iter().flatten();
         for file in files.filter_map(Value::as_str) {
-            let folder = Path::new(file).parent().expect("it is a file");
+            let folder = Path::new(file).parent().expect("Cargo prints absolute paths");
             rustc.arg(format!("-Ldependency={}", folder.display()));
             let is_library = file.ends_with(".rlib") || file.ends_with(".rmeta");
             if is_library && ["axum", "rustbalance", "tokio"].contains(&name) {

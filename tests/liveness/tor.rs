@@ -119,7 +119,7 @@ impl Relays {
                 node.rs
                     .identity([number; 20].into())
                     .add_or_port(SocketAddr::from(([10, number, 0, 1], 9001)))
-                    .protos("DirCache=2".parse().expect("it is a protocol"))
+                    .protos("DirCache=2".parse().expect("arti knows DirCache"))
                     .set_flags(Running | Valid | V2Dir | Fast | Stable | Guard | HSDir)
                     .weight(RelayWeight::Measured(1000));
             },

@@ -185,7 +185,8 @@ mod tests {
 
     #[test]
     fn a_key_that_loses_its_tag_does_not_move() {
-        let [with_tag, key] = [112, 96].map(|size| Layout::array::<u8>(size).expect("it is small"));
+        let key = Layout::new::<[u8; 96]>();
+        let with_tag = Layout::new::<[u8; 96 + 16]>();
         // SAFETY: no size is zero, and the block is freed once, with its last layout.
         unsafe {
             let block = Allocator.alloc(with_tag);

@@ -67,9 +67,9 @@ async fn localhost_is_both_loopback_addresses_without_a_look_up() {
     for ip in ["127.0.0.1", "[::1]"] {
         // Keeps other tests from listening on the same port of IPv4.
         let reserved = tokio::net::TcpSocket::new_v4().expect("descriptors are left");
-        reserved.set_reuseaddr(true).expect("it is a socket");
+        reserved.set_reuseaddr(true).expect("TCP has SO_REUSEADDR");
         reserved.bind(([127, 0, 0, 1], 0).into()).expect("loopback is up");
-        let port = reserved.local_addr().expect("it is bound").port();
+        let port = reserved.local_addr().expect("a bound socket has an address").port();
         let listener = tokio::net::TcpListener::bind(format!("{ip}:{port}")).await;
         let listener = listener.expect("the port is reserved");
         let proxy =

@@ -51,6 +51,7 @@ fn a_node_that_has_missed_a_replacement_boots_first_and_undoes_nothing() {
         names == [NAMES[0], NAMES[2], NAMES[3]] && is_empty("lost") && is_empty("away")
     };
     agreed(&nodes, "the others are one cluster", || [0, 2, 3].iter().all(is_whole).then_some(()));
+    agreed(&nodes, "one publishes", || nodes.iter().position(|node| taken(node) > Some(0)));
     [0, 2, 3].into_iter().for_each(|number| nodes[number].service.wait_until_ready());
     fetch(&lab.client("visitor").expect("a client starts"), &nodes);
     assert_eq!(has_role(&nodes[1], "outside"), Some(()));
