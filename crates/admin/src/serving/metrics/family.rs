@@ -240,11 +240,14 @@ impl Family {
         format!("{}_{}{suffix}", super::PREFIX, self.name)
     }
 
-    /// Returns the metric's row in the table of `docs/reference/metrics.md`.
+    /// Returns the first two cells of the metric's row in `docs/reference/metrics.md`.
     #[cfg(test)]
     pub(super) fn row(&self) -> String {
-        let kind = self.kind.as_str();
+        // The page says that a name shows the type.
+        let suffixes = ["_duration_seconds", "_lag_seconds"];
+        let has_suffix = suffixes.iter().any(|suffix| self.name.ends_with(suffix));
+        assert_eq!(has_suffix, matches!(self.kind, MetricType::Histogram), "{}", self.name);
         let labels: Vec<String> = self.labels.iter().map(|label| format!("`{label}`")).collect();
-        format!("| `{}` | {kind} | {} | {} |", self.full_name(), labels.join(", "), self.help)
+        format!("| `{}` | {} |", self.full_name(), labels.join(", "))
     }
 }

@@ -45,10 +45,12 @@ fn unknown(text: &str) -> BTreeSet<&str> {
 #[test]
 fn the_documentation_has_the_table_of_all_metrics() {
     let document = read(REFERENCE);
-    let written: Vec<&str> =
-        document.lines().filter(|line| line.starts_with("| `rustbalance_")).collect();
+    let lines = document.lines().filter(|line| line.starts_with("| `rustbalance_"));
+    // The last cell, which names the field of the status, is written by hand.
+    let written: Vec<String> =
+        lines.map(|line| line.split_inclusive('|').take(3).collect()).collect();
     let rows: Vec<String> = families().map(|family| family.row()).collect();
-    assert!(written == rows, "{REFERENCE}: the table of metrics is:\n{}", rows.join("\n"));
+    assert!(written == rows, "{REFERENCE}: the rows must begin with:\n{}", rows.join("\n"));
     assert_eq!(unknown(&document), BTreeSet::new(), "{REFERENCE}");
 }
 
