@@ -53,8 +53,7 @@ table! {
         /// other node can.
         weight: Number = number(1), Restart, |config| config.cluster.weight;
 
-        /// Seconds after which another node publishes, 60 to 86400. Each change uploads all
-        /// descriptors anew, which the HSDirs see.
+        /// Seconds after which another node publishes, 60 to 86400. HSDirs see each change.
         rotation_s: Number = number(CLUSTER_ROTATION_SECONDS_DEFAULT), Restart,
             |config| config.cluster.rotation;
 
@@ -98,25 +97,20 @@ table! {
         swaps_per_hour: Number = number(HYDRA_SWAPS_PER_HOUR_DEFAULT as u64), Restart,
             |config| config.cluster.hydra.swaps_per_hour;
 
-        /// `rate_factor` of `[hydra]`, which may be written here instead.
+        /// This key of `[hydra]` may be written here instead, as may `rate_floor`, `half_life_s`,
+        /// `harm_percent`, `rendezvous_floor`, `busy_percent` and `hold_s`.
         rate_factor: Number = unset("that of `[hydra]`", "8"), Reload, |_| Shown::Nothing;
 
-        /// `rate_floor` of `[hydra]`, which may be written here instead.
         rate_floor: Number = unset("that of `[hydra]`", "5"), Reload, |_| Shown::Nothing;
 
-        /// `half_life_s` of `[hydra]`, which may be written here instead.
         half_life_s: Number = unset("that of `[hydra]`", "1800"), Reload, |_| Shown::Nothing;
 
-        /// `harm_percent` of `[hydra]`, which may be written here instead.
         harm_percent: Number = unset("that of `[hydra]`", "50"), Reload, |_| Shown::Nothing;
 
-        /// `rendezvous_floor` of `[hydra]`, which may be written here instead.
         rendezvous_floor: Number = unset("that of `[hydra]`", "50"), Reload, |_| Shown::Nothing;
 
-        /// `busy_percent` of `[hydra]`, which may be written here instead.
         busy_percent: Number = unset("that of `[hydra]`", "90"), Reload, |_| Shown::Nothing;
 
-        /// `hold_s` of `[hydra]`, which may be written here instead.
         hold_s: Number = unset("that of `[hydra]`", "5"), Reload, |_| Shown::Nothing;
     }
 }
@@ -142,7 +136,7 @@ table! {
             |config| config.cluster.roulette.epoch;
 
         /// `false`: a node gets fresh introduction points for each turn, and the old ones close
-        /// after `grace_s`. Each fresh point is one more relay that sees the service's circuits.
+        /// after `grace_s`. That exposes the service to more relays.
         ///
         /// See [Roulette](docs/tasks/defences.md#fresh-points).
         reuse_points: Switch = switch(true), Restart,

@@ -33,8 +33,7 @@ table! {
         listen_beyond_loopback: Switch = switch(false), Restart,
             |config| config.control.may_listen_beyond_loopback;
 
-        /// Gets a new cookie at each start, with mode 0600, or 0640 if `group` is set. An upgrade
-        /// keeps the cookie.
+        /// Gets a new cookie at each start, with mode 0600, or 0640 if `group` is set.
         cookie_file: Text = unset("none", "\"/run/rustbalance/control.authcookie\""), Restart,
             |config| config.control.cookie_file.as_deref();
 
@@ -52,7 +51,7 @@ table! {
             |config| config.control.group;
 
         /// Host names that `ADD_ONION` may give as a target. They are looked up outside Tor, at a
-        /// fixed pace that clients cannot change.
+        /// fixed pace.
         ///
         /// See [Containers](docs/reference/control-port.md#containers).
         allow_hostnames: Texts = unset("none", "[\"app\"]"), Restart,

@@ -37,8 +37,9 @@ table! {
         rate_factor: Number = number(HYDRA_RATE_FACTOR_DEFAULT as u64), Reload,
             |config| config.hydra.rate_factor;
 
-        /// Introductions a second that always count as normal for an instance, 1 to 100000. If
-        /// `intro_instances` is not set, the instances with points share the floors of all.
+        /// Introductions a second that always count as normal for an instance, 1 to 100000.
+        ///
+        /// See the [load factor](docs/reference/instances.md#which-instances-have-points).
         rate_floor: Number = number(HYDRA_RATE_FLOOR_DEFAULT as u64), Reload,
             |config| config.hydra.rate_floor;
 

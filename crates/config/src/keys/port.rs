@@ -93,8 +93,9 @@ table! {
 
         /// Seconds that a stream may be idle after one side has ended it, 1 to 86400.
         ///
-        /// A side that has not seen the other's end by then is reset. A backend that is still
-        /// reading an upload gets 60 times as long.
+        /// A side that has not seen the other's end by then is reset.
+        ///
+        /// See [slow uploads](docs/reference/backends.md#a-client-that-leaves).
         half_close_timeout_s: Number = number(HALF_CLOSE_SECONDS_DEFAULT), Reload,
             |port| port.half_close_timeout;
 
@@ -213,7 +214,7 @@ table! {
 
         /// `true`: a backend that is down gets no stream, even if no other is up.
         ///
-        /// Otherwise one that only answers late is the last resort.
+        /// See [the order of backends](docs/reference/backends.md#the-order-of-backends).
         strict: Switch = switch(false), Reload, |check| check.is_strict;
     }
 }

@@ -48,8 +48,7 @@ table! {
         trusted_group: Number = unset("no group", "65532"), Restart,
             |config| config.trusted_group;
 
-        /// Seconds for which open streams are served after SIGTERM, 0 to 3600. After an upgrade,
-        /// they count from a stream's last byte.
+        /// Seconds for which open streams are served after SIGTERM, 0 to 3600.
         ///
         /// See [the drain](docs/reference/upgrade.md#the-drain).
         drain_s: Number = number(DRAIN_SECONDS_DEFAULT), Restart, |config| config.drain;
@@ -166,10 +165,9 @@ table! {
         bandwidth_mbit: Number = unset("relays are used evenly", "400"), Restart,
             |config| config.turbo.bandwidth_mbit;
 
-        /// Tor stacks that the instances share: at most their number, or `"per-instance"`. Each
-        /// stack has its own guards, so more relays learn the service's address. More stacks add
-        /// much bandwidth only with `bandwidth_mbit`, which sets their number if this key is
-        /// absent.
+        /// Tor stacks that the instances share: at most their number, or `"per-instance"`. Each has
+        /// its own guards. More stacks add much bandwidth only with `bandwidth_mbit`, which sets
+        /// their number if this key is absent.
         stacks: NumberOrPerInstance = number(1), Restart, |config| match config.turbo.stacks {
             _ if config.turbo.has_derived_stacks => Shown::Nothing,
             StackCount::PerInstance => Shown::from("per-instance"),
@@ -274,8 +272,7 @@ table! {
         /// Address of the dashboard, the HTTP API and /metrics, as in `"127.0.0.1:9180"`. Empty:
         /// off.
         ///
-        /// An address beyond loopback gets a warning, because plain HTTP exposes the token. See
-        /// [the dashboard](docs/tasks/dashboard.md).
+        /// An address beyond loopback gets a warning. See [the dashboard](docs/tasks/dashboard.md).
         listen: Text = text(""), Restart,
             |config| config.admin.listen.map(|address| address.to_string()).unwrap_or_default();
 

@@ -44,8 +44,7 @@ table! {
                 None => Shown::from(service.key_path.as_deref()),
             };
 
-        /// Instead of `key`: a file from `rustbalance key derive`. The service publishes with it
-        /// until it expires, and it does not reveal the master key.
+        /// Instead of `key`: a file from `rustbalance key derive`.
         ///
         /// See [offline master key](docs/tasks/keys.md#offline-master-key).
         credentials: Text = unset("the master key is on this machine", "\"main.periods\""), Reload,
@@ -81,14 +80,14 @@ table! {
             |service| service.intro_instances;
 
         /// Introduction points in a published descriptor, all instances together, 1 to 20. C tor
-        /// clients reject a descriptor with 21. 16 keep it below 30 kB, where the vanguards add-on
-        /// begins to close circuits.
+        /// clients reject a descriptor with 21.
+        ///
+        /// See [sizes](docs/reference/descriptors.md#sizes).
         intro_points_max: Number = number(INTRO_POINTS_DEFAULT as u64), "in the descriptor",
             Reload, |service| service.settings.intro_points_max;
 
-        /// With more points than that, the six HSDirs that clients ask get different descriptors,
-        /// with up to 96 points in all. `false`: all get the same one, with a share for every
-        /// instance.
+        /// With more points than that, the six HSDirs that clients ask get different descriptors.
+        /// `false`: all get the same one, with a share for every instance.
         distinct_descriptors: Switch = switch(true), Reload,
             |service| service.settings.distinct_descriptors;
 
@@ -159,16 +158,12 @@ table! {
         remote_interval_max_s: Number = number(REMOTE_INTERVAL_SECONDS_MAX_DEFAULT), Reload,
             |service| show_remote_interval(service, service.settings.remote_interval.max);
 
-        /// The table `[service.clients]`.
         clients: RawClients = subtable(), Reload, |_| Shown::Nothing;
 
-        /// The table `[service.pow]`.
         pow: RawPow = subtable(), Reload, |_| Shown::Nothing;
 
-        /// Tables `[[service.port]]`, at least one, at most 256.
         ports as "port": Vec<RawPort> = subtable(), Reload, |_| Shown::Nothing;
 
-        /// Tables `[[service.remote]]`, at most 64.
         remotes as "remote": Vec<RawRemote> = subtable(), Reload, |_| Shown::Nothing;
     }
 }
