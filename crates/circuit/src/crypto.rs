@@ -8,6 +8,17 @@
 //!
 //! The handshakes use the vector code too, to compute several X25519 agreements or hashes at once.
 
+/// Runs the body for each value, in a copy of its own. The compiler does not unroll such loops by
+/// itself, and an array stays in registers only if its indices are constants.
+macro_rules! unrolled {
+    ($index:ident in [$($value:literal)+] $body:block) => {
+        $({
+            let $index: usize = $value;
+            $body
+        })+
+    };
+}
+
 mod backend;
 mod cgo;
 mod hashes;

@@ -4,6 +4,8 @@
 //! A *lane* is one of a state's 25 words; a *slot* is the position of one state among several. A
 //! *step* absorbs one block into each state that is in use, which takes one permutation.
 
+use std::hint;
+
 use zeroize::Zeroize;
 
 /// The number of lanes in a state. Lane (x, y) is at `x + 5 * y`.
@@ -43,7 +45,7 @@ const ROTATIONS: [u32; LANES] = {
 
 /// Several states, indexed by lane and then by slot, so that the same lane of all states is one
 /// vector.
-#[repr(align(64))]
+#[repr(C, align(64))]
 pub(super) struct States<const SLOTS: usize>(pub [[u64; SLOTS]; LANES]);
 
 /// The input of one step: which slots of a [`States`] are permuted, and what they absorb.
@@ -72,6 +74,9 @@ pub(super) trait Absorb<const SLOTS: usize>: Copy {
 /// same word of several states.
 pub(super) trait Lanes: Copy {
     type Lane: Copy;
+    /// Whether a round stores each row as soon as it is finished. With AVX2, the state does not fit
+    /// into the registers, and the compiler's own choice of spills takes 6 % longer on Zen 3.
+    const STORES_ROWS: bool = false;
 
     fn splat(self, word: u64) -> Self::Lane;
     fn xor(self, a: Self::Lane, b: Self::Lane) -> Self::Lane;
@@ -163,35 +168,30 @@ pub(super) fn xor_block(state: &mut [u64; LANES], block: &[u8; RATE_BYTES]) {
 /// Applies Keccak-f\[1600\] to `state`.
 #[inline(always)]
 pub(super) fn permute<L: Lanes>(lanes: L, state: &mut [L::Lane; LANES]) {
+    let mut after_first = [lanes.splat(0); LANES];
     for [first, second] in ROUND_CONSTANTS.as_chunks().0 {
-        let after_first = round(lanes, state, *first);
-        *state = round(lanes, &after_first, *second);
+        round(lanes, state, &mut after_first, *first);
+        round(lanes, &after_first, state, *second);
     }
 }
 
-/// Runs the body for 0 to 4, in five copies: the compiler does not unroll such loops by itself, and
-/// lanes stay in registers only if their indices are constants.
+/// Runs the body for 0 to 4.
 macro_rules! five_times {
     ($index:ident, $body:block) => {
-        five_times!($index, $body, 0 1 2 3 4)
-    };
-    ($index:ident, $body:block, $($value:literal)+) => {
-        $({
-            let $index: usize = $value;
-            $body
-        })+
+        unrolled!($index in [0 1 2 3 4] $body)
     };
 }
 
-/// Returns the state `a` after one round. `c` and `d` are the arrays C and D of theta.
+/// Sets `next` to the state `a` after one round. `c` and `d` are the arrays C and D of theta.
 #[inline(always)]
-fn round<L: Lanes>(lanes: L, a: &[L::Lane; LANES], constant: u64) -> [L::Lane; LANES] {
+fn round<L: Lanes>(lanes: L, a: &[L::Lane; LANES], next: &mut [L::Lane; LANES], constant: u64) {
     let mut c = [a[0]; 5];
     let mut d = [a[0]; 5];
     five_times!(x, { c[x] = lanes.xor3(a[x], a[x + 5], a[x + 10]) });
     five_times!(x, { c[x] = lanes.xor3(c[x], a[x + 15], a[x + 20]) });
     five_times!(x, { d[x] = lanes.xor(c[(x + 4) % 5], lanes.rotate(c[(x + 1) % 5], 1)) });
-    let mut next = *a;
+    // Otherwise the compiler keeps copies of the lanes that theta has loaded.
+    let a = if L::STORES_ROWS { hint::black_box(a) } else { a };
     // Rotations take two cycles, so each row's rotations begin before chi of the previous row.
     let mut rows = [rotated_row(lanes, a, &d, 0); 5];
     five_times!(y, {
@@ -200,9 +200,13 @@ fn round<L: Lanes>(lanes: L, a: &[L::Lane; LANES], constant: u64) -> [L::Lane; L
         }
         let row = rows[y];
         five_times!(x, { next[x + 5 * y] = lanes.chi(row[x], row[(x + 1) % 5], row[(x + 2) % 5]) });
+        if y == 0 {
+            next[0] = lanes.xor(next[0], lanes.splat(constant));
+        }
+        if L::STORES_ROWS && y < 4 {
+            hint::black_box(&mut *next);
+        }
     });
-    next[0] = lanes.xor(next[0], lanes.splat(constant));
-    next
 }
 
 /// Returns row `y` after theta (which adds `d`), rho and pi.

@@ -9,10 +9,11 @@ use std::hint;
 use super::{Avx2, Avx512F};
 use crate::crypto::keccak::{KeccakStep, LANES, Lanes, RATE_BYTES, States, permute};
 
-/// Moves data between memory and a vector that holds one lane of `SLOTS` states.
-pub(super) trait SlotVectors<const SLOTS: usize>: Lanes {
-    fn load(self, words: &[u64; SLOTS]) -> Self::Lane;
-    fn store(self, words: &mut [u64; SLOTS], lane: Self::Lane);
+/// Moves words into the slots of a vector that holds one lane of `SLOTS` states.
+///
+/// # Safety
+/// Any bytes must be a valid `Lane`.
+pub(super) unsafe trait SlotVectors<const SLOTS: usize>: Lanes {
     /// Slot `s` gets the word of slot `sources[s]`.
     fn select(self, lane: Self::Lane, sources: [u8; SLOTS]) -> Self::Lane;
     /// Returns the two words at byte `at` of each block, as two lanes.
@@ -30,11 +31,13 @@ pub(super) trait FourSlots: Lanes<Lane = __m256i> {}
 impl FourSlots for Avx2 {}
 impl FourSlots for Avx512F {}
 
-/// Implements [`Lanes`] for a proof, from expressions that touch no memory.
+/// Implements [`Lanes`] for a proof with so many registers, from expressions that touch no memory.
 macro_rules! lanes {
-    ($proof:ty, $lane:ty: $($name:ident($($argument:ident: $type:ty),+) = $body:expr;)+) => {
+    ($proof:ty, $lane:ty, $registers:literal:
+     $($name:ident($($argument:ident: $type:ty),+) = $body:expr;)+) => {
         impl Lanes for $proof {
             type Lane = $lane;
+            const STORES_ROWS: bool = $registers < LANES;
             $(
                 #[inline(always)]
                 fn $name(self, $($argument: $type),+) -> $lane {
@@ -47,7 +50,7 @@ macro_rules! lanes {
 }
 
 lanes! {
-    Avx2, __m256i:
+    Avx2, __m256i, 16:
     splat(word: u64) = _mm256_set1_epi64x(word.cast_signed());
     xor(a: __m256i, b: __m256i) = _mm256_xor_si256(a, b);
     xor3(a: __m256i, b: __m256i, c: __m256i) = _mm256_xor_si256(a, _mm256_xor_si256(b, c));
@@ -61,7 +64,7 @@ lanes! {
 // The constant of a `ternarylogic` instruction is its truth table: the function's value for a =
 // 0xf0, b = 0xcc and c = 0xaa.
 lanes! {
-    Avx512F, __m256i:
+    Avx512F, __m256i, 32:
     splat(word: u64) = _mm256_set1_epi64x(word.cast_signed());
     xor(a: __m256i, b: __m256i) = _mm256_xor_si256(a, b);
     xor3(a: __m256i, b: __m256i, c: __m256i) = _mm256_ternarylogic_epi64::<0x96>(a, b, c);
@@ -70,7 +73,7 @@ lanes! {
 }
 
 lanes! {
-    Wide, __m512i:
+    Wide, __m512i, 32:
     splat(word: u64) = _mm512_set1_epi64(word.cast_signed());
     xor(a: __m512i, b: __m512i) = _mm512_xor_si512(a, b);
     xor3(a: __m512i, b: __m512i, c: __m512i) = _mm512_ternarylogic_epi64::<0x96>(a, b, c);
@@ -78,19 +81,8 @@ lanes! {
     rotate(a: __m512i, bits: u32) = _mm512_rolv_epi64(a, _mm512_set1_epi64(bits.into()));
 }
 
-impl<L: FourSlots> SlotVectors<4> for L {
-    #[inline(always)]
-    fn load(self, words: &[u64; 4]) -> __m256i {
-        // SAFETY: `self` proves AVX; `words` has the 32 bytes that are read.
-        unsafe { _mm256_loadu_si256(words.as_ptr().cast()) }
-    }
-
-    #[inline(always)]
-    fn store(self, words: &mut [u64; 4], lane: __m256i) {
-        // SAFETY: `self` proves AVX; `words` has the 32 bytes that are written.
-        unsafe { _mm256_storeu_si256(words.as_mut_ptr().cast(), lane) }
-    }
-
+// SAFETY: `__m256i` is plain integers.
+unsafe impl<L: FourSlots> SlotVectors<4> for L {
     #[inline(always)]
     fn select(self, lane: __m256i, sources: [u8; 4]) -> __m256i {
         // The instruction moves 32-bit elements: slot s consists of elements 2s and 2s + 1.
@@ -108,19 +100,8 @@ impl<L: FourSlots> SlotVectors<4> for L {
     }
 }
 
-impl SlotVectors<8> for Wide {
-    #[inline(always)]
-    fn load(self, words: &[u64; 8]) -> __m512i {
-        // SAFETY: `self` proves AVX-512F; `words` has the 64 bytes that are read.
-        unsafe { _mm512_loadu_si512(words.as_ptr().cast()) }
-    }
-
-    #[inline(always)]
-    fn store(self, words: &mut [u64; 8], lane: __m512i) {
-        // SAFETY: `self` proves AVX-512F; `words` has the 64 bytes that are written.
-        unsafe { _mm512_storeu_si512(words.as_mut_ptr().cast(), lane) }
-    }
-
+// SAFETY: `__m512i` is plain integers.
+unsafe impl SlotVectors<8> for Wide {
     #[inline(always)]
     fn select(self, lane: __m512i, sources: [u8; 8]) -> __m512i {
         // SAFETY: `self` proves AVX-512F; the instructions touch no memory.
@@ -146,20 +127,21 @@ impl SlotVectors<8> for Wide {
 
 /// XORs each slot's block of `step` into its state, and permutes all states at once.
 #[inline(always)]
-pub(super) fn absorb<const SLOTS: usize>(
-    lanes: impl SlotVectors<SLOTS>,
+pub(super) fn absorb<const SLOTS: usize, L: SlotVectors<SLOTS>>(
+    lanes: L,
     states: &mut States<SLOTS>,
     step: &KeccakStep<'_, SLOTS>,
 ) {
     // Putting a vector on the stack makes the compiler align the stack frame. Otherwise lanes that
     // are spilled to the stack can straddle cache lines.
     hint::black_box(&mut lanes.splat(0));
-    let mut state = [lanes.splat(0); LANES];
-    for (lane, words) in state.iter_mut().zip(&states.0) {
-        *lane = lanes.load(words);
-    }
+    const { assert!(size_of::<L::Lane>() == size_of::<[u64; SLOTS]>()) };
+    const { assert!(align_of::<L::Lane>() <= align_of::<States<SLOTS>>()) };
+    // SAFETY: the lanes are the words of `states`, with the size and alignment that are asserted
+    // above. Any bytes are a valid lane, and valid words.
+    let state = unsafe { &mut *std::ptr::from_mut(states).cast::<[L::Lane; LANES]>() };
     if step.sources != KeccakStep::<SLOTS>::OWN_SOURCES {
-        for lane in &mut state {
+        for lane in &mut *state {
             *lane = lanes.select(*lane, step.sources);
         }
     }
@@ -171,10 +153,7 @@ pub(super) fn absorb<const SLOTS: usize>(
     let last = RATE_BYTES / 8 - 1;
     state[last] = lanes.xor(state[last], lanes.transpose(&step.blocks, RATE_BYTES - 16)[1]);
 
-    permute(lanes, &mut state);
-    for (lane, words) in state.into_iter().zip(&mut states.0) {
-        lanes.store(words, lane);
-    }
+    permute(lanes, state);
 }
 
 /// Returns the two words at byte `at` of `low`, followed by the same two words of `high`.

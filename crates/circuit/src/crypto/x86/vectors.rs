@@ -41,9 +41,9 @@ pub(super) trait Vectors: Copy {
     fn decrypt_round(self, a: Self::Vector, key: Self::Vector) -> Self::Vector;
     fn decrypt_last(self, a: Self::Vector, key: Self::Vector) -> Self::Vector;
 
-    /// An optimization barrier that returns `a`. For vectors of one block, it forces the compiler
-    /// to compute `a` before this point; otherwise the compiler would undo the interleaving of AES
-    /// and POLYVAL, and the code would take 30 % longer on Skylake.
+    /// An optimization barrier that returns `a`. For vectors of one or two blocks, it forces the
+    /// compiler to compute `a` before this point. Otherwise the compiler would undo the
+    /// interleaving of AES and POLYVAL, which costs 30 % on Skylake and 15 % on Zen 3.
     #[inline(always)]
     fn barrier(self, a: Self::Vector) -> Self::Vector {
         a

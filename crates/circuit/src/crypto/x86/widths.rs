@@ -4,6 +4,7 @@
 //! These three types are *proofs*: a value exists only if the CPU has the type's instructions. That
 //! is what "`self` proves" means in the safety comments.
 
+use std::arch::asm;
 use std::arch::x86_64::*;
 
 use super::vectors::Vectors;
@@ -76,9 +77,7 @@ impl Vectors for Avx2 {
     #[inline(always)]
     fn barrier(self, mut a: __m128i) -> __m128i {
         // SAFETY: the assembly is only a comment, and contains no instruction.
-        unsafe {
-            std::arch::asm!("/* {} */", inout(xmm_reg) a, options(nomem, nostack, preserves_flags))
-        };
+        unsafe { asm!("/* {} */", inout(xmm_reg) a, options(nomem, nostack, preserves_flags)) };
         a
     }
 
@@ -121,6 +120,19 @@ impl Vectors for Vaes {
     fn splat(self, block: &Block) -> __m256i {
         // SAFETY: `self` proves AVX2; the instruction touches no memory.
         unsafe { _mm256_broadcastsi128_si256(self.half().load(block)) }
+    }
+
+    #[inline(always)]
+    fn barrier(self, a: __m256i) -> __m256i {
+        #[inline]
+        #[target_feature(enable = "avx")]
+        fn in_register(mut a: __m256i) -> __m256i {
+            // SAFETY: the assembly is only a comment, and contains no instruction.
+            unsafe { asm!("/* {} */", inout(ymm_reg) a, options(nomem, nostack, preserves_flags)) };
+            a
+        }
+        // SAFETY: `self` proves AVX.
+        unsafe { in_register(a) }
     }
 
     #[inline(always)]

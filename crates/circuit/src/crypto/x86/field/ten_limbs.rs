@@ -19,16 +19,10 @@ pub(in crate::crypto::x86) const PRIME_MULTIPLE: u64 = 2;
 
 type TenLimbs<const SLOTS: usize> = Elements<SLOTS, LIMBS>;
 
-/// Runs the body for each limb, in ten copies, so that every index is a constant.
+/// Runs the body for each limb.
 macro_rules! each_limb {
     ($index:ident, $body:block) => {
-        each_limb!($index, $body, 0 1 2 3 4 5 6 7 8 9)
-    };
-    ($index:ident, $body:block, $($value:literal)+) => {
-        $({
-            let $index: usize = $value;
-            $body
-        })+
+        unrolled!($index in [0 1 2 3 4 5 6 7 8 9] $body)
     };
 }
 
@@ -144,7 +138,7 @@ fn carry<const SLOTS: usize, V: Multiply32<SLOTS>>(
     out: &mut TenLimbs<SLOTS>,
     mut columns: [V::Vector; LIMBS],
 ) {
-    each_limb!(limb, {
+    unrolled!(limb in [0 4 1 5 2 6 3 7 4 8 9 0] {
         let mut excess = v.shift_right(columns[limb], TenLimbs::<SLOTS>::width(limb));
         columns[limb] = v.and(columns[limb], v.splat(TenLimbs::<SLOTS>::mask(limb)));
         if limb == LIMBS - 1 {
@@ -152,6 +146,6 @@ fn carry<const SLOTS: usize, V: Multiply32<SLOTS>>(
         }
         let next = &mut columns[(limb + 1) % LIMBS];
         *next = v.add(*next, excess);
-    }, 0 4 1 5 2 6 3 7 4 8 9 0);
+    });
     out.store(v, columns);
 }
