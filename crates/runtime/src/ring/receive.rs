@@ -20,14 +20,14 @@
 //! **A full long buffer ends the read-ahead.** Bytes that wait in the socket's queue drop out of
 //! the CPU cache, and are copied once more. So after a full long buffer, further bytes stay in the
 //! kernel until the reader has emptied the queue. They are then received directly into pieces,
-//! until a receive returns fewer bytes than a long buffer holds. A receive into a piece never
+//! until a receive returns fewer bytes than a short buffer holds. A receive into a piece never
 //! waits, so an idle socket holds no piece. A reader that consumes its pieces quickly gets larger
 //! pieces.
 //!
 //! Two fields of [`SocketState`] choose the mode of the next receive:
 //!
-//! * `is_reader_behind` means that the read-ahead has ended: the last receive returned at least as
-//!   many bytes as a long buffer holds. The next receive goes into a piece.
+//! * `is_reader_behind` means that the read-ahead has ended: the last receive filled a long
+//!   buffer, or put at least a short buffer's bytes into a piece. The next one goes into a piece.
 //! * `single_receives_left` is 0 while the socket may use the multishot mode. Otherwise it counts
 //!   the small single receives that must still occur in a row before the socket returns to that
 //!   mode.
@@ -252,7 +252,7 @@ impl Receive {
     }
 
     /// Handle the completion of a receive into a piece: queue the piece for the reader. If the
-    /// piece has fewer bytes than a long buffer holds, the read-ahead resumes.
+    /// piece has fewer bytes than a short buffer holds, the read-ahead resumes.
     fn complete_piece(self, completion: Completion, tick: &mut Tick<'_>) {
         let Receive { socket, mut piece, .. } = self;
         let mut state = socket.state.lock();
@@ -267,7 +267,7 @@ impl Receive {
                 // SAFETY: the piece was empty, and the kernel has written `length` bytes into it.
                 unsafe { piece.set_len(length) };
                 socket.note_received(length);
-                state.is_reader_behind = length >= limits::RING_BUFFER_BYTES;
+                state.is_reader_behind = length >= limits::RING_SHORT_BUFFER_BYTES;
                 state.received.push(std::mem::take(&mut piece));
             }
             Err(libc::EAGAIN | libc::ECANCELED | libc::ENOBUFS | libc::EINTR) => {}
