@@ -88,9 +88,9 @@ struct PartitionWatch {
     unanswered: u32,
     /// The number of descriptors that a watcher has replaced.
     replaced: u32,
-    /// The revision counter of the descriptor for which this machine has closed its points. No
-    /// client knows the points that it has had since.
-    gave_up_for: Option<u64>,
+    /// The descriptor for which this machine has closed its points. No client knows the points that
+    /// it has had since.
+    gave_up_for: Option<HsdirFinding>,
     visits: VisitSchedule,
 }
 
@@ -491,8 +491,8 @@ impl Publisher {
             let Some(newest) = newest else { return };
             if !newest.takes_clients_of(partition) {
                 watch.gave_up_for = None;
-            } else if watch.gave_up_for < Some(newest.revision) {
-                watch.gave_up_for = Some(newest.revision);
+            } else if watch.gave_up_for.as_ref().is_none_or(|earlier| newest.may_follow(earlier)) {
+                watch.gave_up_for = Some(newest.clone());
                 self.service.table.give_up_clients(now);
             }
             return watch.visits.note_found(newest, partition.role, watch.began_at);

@@ -105,6 +105,12 @@ impl HsdirFinding {
         self.key == other.key && self.revision > other.revision
     }
 
+    /// Whether this descriptor may have been published after `other`. The revision counters of two
+    /// time periods say nothing about that.
+    pub(super) fn may_follow(&self, other: &HsdirFinding) -> bool {
+        self.key != other.key || self.is_newer_than(other)
+    }
+
     /// Whether a side in this `partition` should leave its clients to the descriptor's other
     /// points. Clients can make backends look silent, so a side that is merely silent does that
     /// only if the absent machines have published the descriptor, or it lists only them.
@@ -154,5 +160,20 @@ impl HsdirFindings {
 
     fn newest_of_each(&self) -> impl Iterator<Item = &HsdirFinding> {
         self.0.iter().filter_map(|found| self.newest(found.key))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::HsdirFinding;
+
+    #[test]
+    fn a_descriptor_of_a_new_period_follows_although_its_counter_is_lower() {
+        let found = |period, revision| HsdirFinding {
+            revision,
+            ..HsdirFinding::empty([period; 32].into())
+        };
+        let later = [found(1, 99), found(1, 100), found(1, 101), found(2, 5)];
+        assert_eq!(later.map(|one| one.may_follow(&found(1, 100))), [false, false, true, true]);
     }
 }
