@@ -37,7 +37,7 @@ impl ClusterBuilder {
         self.set("advertise", address.to_string())
     }
 
-    /// Allow round trips of up to half a second between nodes (`profile = "wan"`).
+    /// Allow round trips of up to a second between nodes (`profile = "wan"`).
     #[must_use]
     pub fn wan(self) -> ClusterBuilder {
         self.set("profile", "wan")

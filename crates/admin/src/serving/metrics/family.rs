@@ -244,10 +244,16 @@ impl Family {
     #[cfg(test)]
     pub(super) fn row(&self) -> String {
         // The page says that a name shows the type.
-        let suffixes = ["_duration_seconds", "_lag_seconds"];
-        let has_suffix = suffixes.iter().any(|suffix| self.name.ends_with(suffix));
-        assert_eq!(has_suffix, matches!(self.kind, MetricType::Histogram), "{}", self.name);
+        let name = self.full_name();
+        let kinds = [
+            ("_total", "counter"),
+            ("_info", "info"),
+            ("_duration_seconds", "histogram"),
+            ("_lag_seconds", "histogram"),
+        ];
+        let shown = kinds.into_iter().find(|(suffix, _)| name.ends_with(suffix));
+        assert_eq!(shown.map_or("gauge", |(_, kind)| kind), self.kind.as_str(), "{name}");
         let labels: Vec<String> = self.labels.iter().map(|label| format!("`{label}`")).collect();
-        format!("| `{}` | {} |", self.full_name(), labels.join(", "))
+        format!("| `{name}` | {} |", labels.join(", "))
     }
 }

@@ -82,8 +82,9 @@ pub(super) static FAMILIES: &[Family] = &[
     gauge(
         "instance_role",
         &["service", "instance_id", "role"],
-        "Whether an instance is published (named), a standby, or replaced (out): 1 for the \
-         current role. In a cluster, `named` holds only while the node is published.",
+        "Whether an instance is published (named), a standby, replaced (out), or in a grace \
+         period: 1 for the current role. In a cluster, `named` holds only while the node is \
+         published.",
         |status, out| {
             for (service, instance) in instances_of(status) {
                 if let Some(role) = instance.role {
