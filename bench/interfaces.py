@@ -75,15 +75,15 @@ class BackendServer(socketserver.TCPServer):
 class Subject:
     """One process of one binary at one size, with a far end of its own."""
 
-    def __init__(self, binary, far_end, size):
-        self.binary, self.size = binary, size
+    def __init__(self, binary, options, size):
+        self.binary, self.handler, self.size = binary, options.handler, size
         self.directory = pathlib.Path(tempfile.mkdtemp(dir=".")).resolve()
         self.config = self.directory / "rustbalance.toml"
         self.http_port, self.control_port = next(PORTS), next(PORTS)
         # After an upgrade: the old process, and then the new one.
         self.pids = []
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
-        self.far_end = subprocess.Popen([far_end, str(RELAYS)], **pipes)
+        self.far_end = subprocess.Popen([options.far_end, str(RELAYS)], **pipes)
         self.network = json.loads(self.far_end.stdout.readline())
 
     def configure(self, tables):
@@ -95,9 +95,9 @@ class Subject:
             f'control.cookie_file = "{self.directory}/cookie"\n' + tables + self.network["arti"]
         )
 
-    def start(self):
+    def start(self, command=None):
         with open(self.directory / "log", "w") as log:
-            command = [self.binary, "run", "--config", self.config]
+            command = command or [self.binary, "run", "--config", self.config]
             self.process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=log, text=True)
         self.pids = [self.process.pid]
         expect("ready\n" in self.process.stdout, (self.directory / "log").read_text())
@@ -317,17 +317,37 @@ def listener_rows(subject, connections, length):
         yield timed(f"listener, {kind} backend", fetch_from_listener, port, connections, length)
 
 
-def byte_rows(subject):
+def tor_rows(subject, way):
     length = subject.size * len(MEGABYTE)
-    for name, transfer in ("download through Tor", "fetch"), ("upload through Tor", "upload"):
+    for name, transfer in ("download", "fetch"), ("upload", "upload"):
         answer = subject.ask_far_end(transfer, first=0, users=1, bytes=length)
         expect(answer["bytes"] == length, answer)
-        yield name, answer["seconds"]
-    yield from listener_rows(subject, 1, length)
+        yield f"{name} {way}", answer["seconds"]
+
+
+def byte_rows(subject):
+    yield from tor_rows(subject, "through Tor")
+    yield from listener_rows(subject, 1, subject.size * len(MEGABYTE))
 
 
 def connection_rows(subject):
     yield from listener_rows(subject, subject.size, 1000)
+
+
+def set_up_handler(subject):
+    subject.configure(service_table("main", ["handler:app"]))
+    subject.start([subject.handler, subject.config, subject.network["backend"]])
+    subject.join(subject.size)
+
+
+def handler_byte_rows(subject):
+    yield from tor_rows(subject, "through Tor and a handler")
+
+
+def handler_stream_rows(subject):
+    answer = subject.ask_far_end("fetch", first=0, users=subject.size, bytes=1000)
+    expect(answer["bytes"] == 1000 * subject.size, answer)
+    yield "streams through Tor and a handler", answer["seconds"]
 
 
 # What grows: its usual size, the set-up, and the groups of rows. A group that leaves work behind,
@@ -339,6 +359,8 @@ CASES = {
     "circuits": (200, set_up_circuits, [circuit_rows]),
     "megabytes": (10, set_up_streams, [byte_rows]),
     "connections": (100, set_up_streams, [connection_rows]),
+    "handler-megabytes": (10, set_up_handler, [handler_byte_rows]),
+    "handler-streams": (100, set_up_handler, [handler_stream_rows]),
 }
 
 
@@ -347,7 +369,7 @@ def measure(case, options):
     usual, set_up, groups = CASES[case]
     sizes = usual, 10 * usual
     binaries = filter(None, [options.rustbalance, options.other])
-    subjects = [Subject(binary, options.far_end, size) for binary in binaries for size in sizes]
+    subjects = [Subject(binary, options, size) for binary in binaries for size in sizes]
     for subject in subjects:
         set_up(subject)
         subject.log_in()
@@ -364,7 +386,7 @@ def measure(case, options):
         medians = [statistics.median(times[subject]) for subject in subjects]
         figures = [f"{ms:,.1f}" for ms in medians[:2]] + [f"{medians[1] / medians[0]:.1f}"]
         figures += [f"{ours / other:.2f}" for ours, other in zip(medians, medians[2:])]
-        print_row([name, f"{usual:,} {case}", *figures])
+        print_row([name, f"{usual:,} {case.removeprefix('handler-')}", *figures])
 
 
 def print_row(cells):
@@ -375,6 +397,7 @@ def parse_options():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("rustbalance", type=os.path.abspath)
     parser.add_argument("far_end", type=os.path.abspath)
+    parser.add_argument("handler", type=os.path.abspath, help="the far end's program of that name")
     parser.add_argument("--other", type=os.path.abspath, help="a rustbalance to compare with")
     parser.add_argument("--rounds", type=int, choices=range(1, 100), default=9, metavar="N")
     parser.add_argument("--only", choices=CASES, action="append", help="run only this case")
