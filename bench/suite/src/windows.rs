@@ -13,6 +13,7 @@ use anyhow::Result;
 
 use crate::affinity::Pinned;
 use crate::bench::Bench;
+use crate::cost::Tree;
 use crate::sample::{Sample, Values};
 use crate::site::Site;
 use crate::subject::Subject;
@@ -24,6 +25,32 @@ pub(crate) struct Windows {
     pub rounds: Range<usize>,
     /// The length of each window.
     pub seconds: f64,
+}
+
+/// A subject that can be measured beside others.
+pub(crate) trait WindowSubject {
+    fn name(&self) -> &str;
+
+    fn tree(&self) -> &Tree;
+
+    /// Checks after a measurement that the subject still is what it was started as.
+    fn verify(&self) -> Result<()> {
+        Ok(())
+    }
+}
+
+impl WindowSubject for Subject {
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    fn tree(&self) -> &Tree {
+        &self.tree
+    }
+
+    fn verify(&self) -> Result<()> {
+        self.verify_directory()
+    }
 }
 
 /// A unit of work that a subject has done. All units of a case are the same amount of work.
@@ -39,29 +66,30 @@ impl Bench {
     ///
     /// # Errors
     /// When the subjects cannot be pinned, or the raw data cannot be written.
-    pub(crate) fn measure_together(
+    pub(crate) fn measure_together<S: WindowSubject>(
         &mut self,
         (suite, case): (&'static str, &str),
         windows: Windows,
-        subjects: &[Subject],
+        subjects: &[S],
         unit: impl Fn(&Site, usize) -> Result<Values> + Sync,
     ) -> Result<()> {
-        let pinned = subjects.iter().map(|subject| Pinned::to_first_cpu(&subject.tree));
+        let pinned = subjects.iter().map(|subject| Pinned::to_first_cpu(subject.tree()));
         let pinned = pinned.collect::<Result<Vec<_>>>()?;
         let seconds = windows.seconds * windows.rounds.len() as f64;
         let results = repeat(subjects.len(), seconds, |at| unit(&self.site, at));
         drop(pinned);
-        let verified = |(subject, units): (&Subject, _)| subject.verify_directory().and(units);
+        let verified = |(subject, units): (&S, _)| subject.verify().and(units);
         let results = Vec::from_iter(subjects.iter().zip(results).map(verified));
         let void = subjects.iter().zip(&results).find_map(|(subject, units)| {
-            Some(self.say_void(case, windows.rounds.start, &subject.name, units.as_ref().err()?))
+            Some(self.say_void(case, windows.rounds.start, subject.name(), units.as_ref().err()?))
         });
         for (number, round) in windows.rounds.enumerate() {
             let start = windows.seconds * number as f64;
             for (subject, units) in subjects.iter().zip(&results) {
                 let units = units.as_deref().unwrap_or_default();
                 let values = mean_within(units, start..start + windows.seconds);
-                let (case, subject, void) = (case.to_owned(), subject.name.clone(), void.clone());
+                let (case, subject, void) =
+                    (case.to_owned(), subject.name().to_owned(), void.clone());
                 self.record(Sample { suite, case, subject, round, values, void })?;
             }
         }

@@ -14,8 +14,8 @@ use nix::unistd::Pid;
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 
-/// The CPU of load and backend; the subject has the next one.
-pub(crate) const LOAD_CPU: usize = 0;
+/// The CPU of load and backend; the subjects have the first.
+const LOAD_CPU: usize = 1;
 /// The longest wait for anything.
 const PATIENCE: Duration = Duration::from_secs(30);
 

@@ -8,9 +8,10 @@ use std::process::{Child, Command, Stdio};
 use anyhow::{Context as _, Result};
 use rustbalance_lab::free_port;
 
-use super::load::{Backend, LOAD_CPU, wait_for};
+use super::load::{Backend, wait_for};
 use crate::cost::Tree;
 use crate::site::Site;
+use crate::windows::WindowSubject;
 
 /// The most connections of HAProxy and nginx, far more than any case opens at once.
 const CONNECTIONS_MAX: usize = 1000;
@@ -91,10 +92,20 @@ impl Subject {
     }
 }
 
+impl WindowSubject for Subject {
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    fn tree(&self) -> &Tree {
+        &self.tree
+    }
+}
+
 /// A program on the CPU that is the subject's.
 fn on_own_cpu(program: &Path) -> Command {
     let mut command = Command::new("taskset");
-    command.arg("--cpu-list").arg((LOAD_CPU + 1).to_string()).arg(program);
+    command.args(["--cpu-list", "0"]).arg(program);
     command
 }
 

@@ -1,5 +1,5 @@
 //! `plane`: the cost of bytes and connections between a listener and a backend, beside HAProxy and
-//! nginx. No Tor is on this way: each program has one CPU, load and backend have the other.
+//! nginx. No Tor is on this way: the programs have one CPU, load and backend have the other.
 
 use std::time::Duration;
 
@@ -8,7 +8,8 @@ use anyhow::{Result, ensure};
 use crate::bench::{Bench, Level, cost_of};
 use crate::plane::load::{self, Backend, Killed};
 use crate::plane::subject::{Kind, Subject};
-use crate::sample::{Sample, Values, summary};
+use crate::sample::{Sample, Values, paired_ratio, summary};
+use crate::windows::Windows;
 
 /// The suite's name.
 pub(crate) const NAME: &str = "plane";
@@ -40,12 +41,6 @@ fn kinds(level: Level) -> Vec<Kind> {
     }
 }
 
-/// A case: its name, and what is measured.
-type Case = (&'static str, fn(&Bench, &Subject) -> Result<Values>);
-
-/// All cases.
-const CASES: [Case; 3] = [(BULK, bulk), (CONNECTIONS, connections), (KILLED, killed)];
-
 /// Rounds.
 fn rounds(level: Level) -> usize {
     level.pick(1, 3, 5)
@@ -53,7 +48,7 @@ fn rounds(level: Level) -> usize {
 
 /// Steps that it takes.
 pub(crate) fn steps(level: Level) -> usize {
-    CASES.len() * rounds(level)
+    2 * rounds(level) + 1
 }
 
 /// Measure.
@@ -72,44 +67,52 @@ pub(crate) fn run(bench: &mut Bench) -> Result<()> {
     }
     // The cost of a start is not measured.
     std::thread::sleep(Duration::from_secs(bench.level.pick(1, 8, 8)));
-    for (case, measure) in CASES {
-        for round in 0..rounds(bench.level) {
-            let mut results = Vec::new();
-            let mut void = None;
-            for turn in 0..subjects.len() {
-                let subject = &subjects[(turn + round) % subjects.len()];
-                let values = match measure(bench, subject) {
-                    Ok(values) => values,
-                    Err(error) => {
-                        void = Some(bench.say_void(case, round, &subject.name, &error));
-                        Values::new()
-                    }
-                };
-                results.push((subject.name.clone(), values));
-            }
-            for (subject, values) in results {
-                let (case, void) = (case.to_owned(), void.clone());
-                bench.record(Sample { suite: NAME, case, subject, round, values, void })?;
-            }
-            bench.step(&format!("{NAME}, {case}, round {}", round + 1));
+    in_turns(bench, &subjects, BULK, bulk)?;
+    connections(bench, &subjects)?;
+    in_turns(bench, &subjects, KILLED, killed)
+}
+
+/// Measures a case for one subject after the other.
+fn in_turns(
+    bench: &mut Bench,
+    subjects: &[Subject],
+    case: &str,
+    measure: fn(&Bench, &Subject) -> Result<Values>,
+) -> Result<()> {
+    for round in 0..rounds(bench.level) {
+        let mut results = Vec::new();
+        let mut void = None;
+        for turn in 0..subjects.len() {
+            let subject = &subjects[(turn + round) % subjects.len()];
+            let values = match measure(bench, subject) {
+                Ok(values) => values,
+                Err(error) => {
+                    void = Some(bench.say_void(case, round, &subject.name, &error));
+                    Values::new()
+                }
+            };
+            results.push((subject.name.clone(), values));
         }
+        for (subject, values) in results {
+            let (case, void) = (case.to_owned(), void.clone());
+            bench.record(Sample { suite: NAME, case, subject, round, values, void })?;
+        }
+        bench.step(&format!("{NAME}, {case}, round {}", round + 1));
     }
     Ok(())
 }
 
 /// Returns each bound's name and value.
 pub(crate) fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 3] {
-    let median = |case, subjects: &[&str], figure| {
-        Some(summary(samples, NAME, case, subjects, figure)?.median)
-    };
     let times_haproxy = |case, figure| {
-        let theirs = HAPROXIES.iter().filter_map(|names| median(case, names, figure));
-        Some(median(case, &[OURS], figure)? / theirs.reduce(f64::min)?)
+        let ratio = |names| paired_ratio(samples, (NAME, case), (OURS, names), figure);
+        HAPROXIES.into_iter().filter_map(ratio).reduce(f64::max)
     };
+    let lost = summary(samples, NAME, KILLED, &[OURS], "new_connections_lost");
     [
         ("plane.bytes", times_haproxy(BULK, "cpu_ms_per_gigabyte")),
         ("plane.connections", times_haproxy(CONNECTIONS, "cpu_us_per_connection")),
-        ("plane.killed", median(KILLED, &[OURS], "new_connections_lost")),
+        ("plane.killed", lost.map(|lost| lost.median)),
     ]
 }
 
@@ -124,14 +127,18 @@ fn bulk(bench: &Bench, subject: &Subject) -> Result<Values> {
     ]))
 }
 
-/// CPU for a connection.
-fn connections(bench: &Bench, subject: &Subject) -> Result<Values> {
-    let count = bench.level.pick(80, 8_000, 20_000);
-    let ((), cost) = cost_of(&subject.tree, || load::connections(subject.to, count))?;
-    Ok(Values::from([
-        ("cpu_us_per_connection", cost.cpu_seconds * 1e6 / count as f64),
-        ("connections_per_cpu_second", count as f64 / cost.cpu_seconds),
-    ]))
+/// CPU for a connection, with all subjects at the same time.
+fn connections(bench: &mut Bench, subjects: &[Subject]) -> Result<()> {
+    let count = bench.level.pick(80, 400, 400);
+    let seconds = bench.level.pick(0.01, 3.0, 6.0);
+    let windows = Windows { rounds: 0..rounds(bench.level), seconds };
+    bench.measure_together((NAME, CONNECTIONS), windows, subjects, |_, at| {
+        let ((), cost) = cost_of(&subjects[at].tree, || load::connections(subjects[at].to, count))?;
+        Ok(Values::from([
+            ("cpu_us_per_connection", cost.cpu_seconds * 1e6 / count as f64),
+            ("connections_per_cpu_second", count as f64 / cost.cpu_seconds),
+        ]))
+    })
 }
 
 /// What is lost of new connections, and which open streams end, when one of two backends is killed.
