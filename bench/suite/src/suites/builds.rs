@@ -1,5 +1,5 @@
-//! `builds`: CPU for bytes and clients of the default configuration at the far end, beside another
-//! build of RustBalance, which runs twice to show the noise. They run at the same time.
+//! `builds`: CPU for bytes and clients at the far end, beside another build of RustBalance, which
+//! runs twice to show the noise. They run at the same time.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -34,6 +34,9 @@ const STEADY: &str = "full vanguards, CGO, new clients at a set rate";
 /// [`DOWN`] and [`UP`] through relays without CGO.
 pub(crate) const TOR1: [&str; 2] =
     ["full vanguards, tor1, 64 downloads", "full vanguards, tor1, 64 uploads"];
+/// The same in single onion mode.
+const SINGLE_ONION: [&str; 2] =
+    ["single onion, CGO, 64 downloads", "single onion, CGO, 64 uploads"];
 
 /// The default configuration on one core, with relays that offer CGO.
 pub(crate) const DEFAULT: Setup = Setup { has_cgo: true, ..Setup::new(Mode::Full, 100) };
@@ -108,7 +111,7 @@ impl Group {
 
 /// Steps that it takes.
 pub(crate) fn steps(level: Level, starts: usize) -> usize {
-    level.pick(5, 7, 7) * starts
+    level.pick(5, 9, 9) * starts
 }
 
 /// Returns the ratio of RustBalance's figure to the other binary's.
@@ -135,8 +138,12 @@ pub(crate) fn run(bench: &mut Bench, starts: usize, other: Option<&Path>) -> Res
         drop(group);
         slow_circuits(bench, other, start)?;
         if bench.level != Level::Smoke {
-            let setup = Setup { has_cgo: false, ..DEFAULT };
-            bytes(bench, &Group::start(&bench.site, other, setup, (users, start))?, TOR1)?;
+            for (setup, cases) in [
+                (Setup { has_cgo: false, ..DEFAULT }, TOR1),
+                (Setup { mode: Mode::SingleOnion, ..DEFAULT }, SINGLE_ONION),
+            ] {
+                bytes(bench, &Group::start(&bench.site, other, setup, (users, start))?, cases)?;
+            }
         }
     }
     Ok(())
@@ -144,7 +151,8 @@ pub(crate) fn run(bench: &mut Bench, starts: usize, other: Option<&Path>) -> Res
 
 /// Returns the table of this suite and of `users` for the report's first page; empty without a run.
 pub(crate) fn report(samples: &[Sample]) -> String {
-    let bytes = [DOWN, UP, SLOW, TOR1[0], TOR1[1]].map(|case| (NAME, case, BYTE));
+    let bytes = [DOWN, UP, SLOW, TOR1[0], TOR1[1], SINGLE_ONION[0], SINGLE_ONION[1]]
+        .map(|case| (NAME, case, BYTE));
     let others = [
         (NAME, SATURATED, CLIENT),
         (NAME, STEADY, CLIENT),
