@@ -212,7 +212,8 @@ fn each_message_has_an_effect_for_the_senders_that_the_manual_names_and_for_no_o
         let founder = receiver.member.as_ref().expect("the receiver has founded the cluster");
         let number = |process: &Process| process.member.as_ref().map(Member::id);
         let rows = documented_rows();
-        assert_eq!(rows.len(), 15);
+        let count: usize = rows.iter().map(|(messages, _)| messages.split(", ").count()).sum();
+        assert_eq!(count, 19, "the table has each message");
         for (messages, expected) in rows {
             for message in messages.split(", ") {
                 let mut effects = Vec::new();
