@@ -98,7 +98,7 @@ pub(crate) fn check(samples: &[Sample], suites: &[&str], bounds: &Bounds) -> Res
         let is_left_out = match suite {
             steady::NAME => has_samples && unvoided.is_none(),
             scale::NAME => scale::figures::is_left_out(samples),
-            turbo::NAME => has_samples && turbo::figures::is_left_out(samples),
+            turbo::NAME => has_samples && turbo::figures::is_left_out(name, samples),
             crowd::NAME => has_samples && crowd::figures::is_left_out(name, samples),
             onion_backend::NAME => {
                 has_samples && onion_backend::figures::is_left_out(name, samples)

@@ -115,7 +115,7 @@ fn case_name(layout: Layout, load: Load) -> String {
 }
 
 /// Returns what tables call so many instances.
-pub(crate) fn subject_name(instances: usize) -> String {
+fn subject_name(instances: usize) -> String {
     format!("{instances} instance{}", if instances == 1 { "" } else { "s" })
 }
 

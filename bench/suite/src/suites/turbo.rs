@@ -1,6 +1,6 @@
 //! `turbo`: the bandwidth that a service reaches behind guards and vanguards like those of the
-//! public network, on 1, 4 and 16 cores, beside as many C tor daemons behind OnionBalance and
-//! HAProxy.
+//! public network, through 2, 8 and 32 guards. Its peers are the C tor daemons that have as many
+//! guards, behind OnionBalance and HAProxy.
 //!
 //! Everything is scaled by 1/[`SCALE`]: each relay's bandwidth, and the CPU time of each core or
 //! daemon. A round is one *draw* of the relays. The subjects share these, so they take turns.
@@ -34,10 +34,10 @@ const SCALE: u32 = 50;
 #[group(id = "turbo")]
 #[command(next_help_heading = "Options of turbo")]
 pub(crate) struct Options {
-    /// The rows of the table, by their numbers of cores
-    #[arg(long, value_name = "N", value_delimiter = ',', default_value = "1,4,16")]
+    /// The rows of the table, by their numbers of guards: 2, 8 or 32
+    #[arg(long, value_name = "N", value_delimiter = ',', default_value = "2,8")]
     #[arg(value_parser = parse_row)]
-    cores: Vec<Row>,
+    guards: Vec<Row>,
     /// The subjects of each row
     #[arg(
         long,
@@ -54,28 +54,32 @@ pub(crate) struct Options {
 /// A row of the table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Row {
-    /// RustBalance's instances, and the daemons beside it.
-    cores: usize,
-    /// The rate that the row is meant to reach, and RustBalance's `bandwidth_mbit`.
-    mbit: u32,
-    /// The stacks that this setting takes.
+    /// RustBalance's stacks, and the daemons beside it. Each has two guards.
     stacks: usize,
+    /// RustBalance's instances.
+    instances: usize,
+    /// The keys of `[turbo]` that give it these stacks.
+    keys: &'static str,
 }
 
 const ROWS: [Row; 3] = [
-    Row { cores: 1, mbit: 60, stacks: 1 },
-    Row { cores: 4, mbit: 240, stacks: 1 },
-    Row { cores: 16, mbit: 1000, stacks: 4 },
+    Row { stacks: 1, instances: 4, keys: "bandwidth_mbit = 240" },
+    Row { stacks: 4, instances: 16, keys: "bandwidth_mbit = 1000" },
+    Row { stacks: 16, instances: 16, keys: "bandwidth_mbit = 2700\nstacks = 16" },
 ];
 
 impl Row {
+    fn guards(self) -> usize {
+        2 * self.stacks
+    }
+
     fn case(self) -> String {
-        super::scale::subject_name(self.cores)
+        format!("{} guards", self.guards())
     }
 }
 
 fn parse_row(text: &str) -> Result<Row, &'static str> {
-    ROWS.into_iter().find(|row| row.cores.to_string() == text).ok_or("write 1, 4 or 16")
+    ROWS.into_iter().find(|row| row.guards().to_string() == text).ok_or("write 2, 8 or 32")
 }
 
 /// Measures so many `draws`, which `seed` decides, and gives each sample to `record`.
@@ -94,7 +98,7 @@ pub(crate) fn run(
     let network = LimitedNetwork::start(&population.bandwidths_kb(), draw::MEDIAN_KB)?;
     let site = Site::start(network.lab.handle()?, level, binary, &network.client_torrc())?;
     let mut turns = Vec::new();
-    for row in if is_smoke { &ROWS[..1] } else { &options.cores[..] } {
+    for row in if is_smoke { &ROWS[..1] } else { &options.guards[..] } {
         let contenders = if is_smoke { &[Contender::Ours] } else { &options.subjects[..] };
         let runs = contenders.iter().filter(|contender| contender.runs_in(*row, other));
         turns.extend(runs.map(|contender| (*row, *contender)));
@@ -113,14 +117,8 @@ pub(crate) fn run(
             let measured = contender.start(row, &draw, (&network, &site), other, percent).and_then(
                 |running| {
                     let limits = contender.limits(row, &draw);
-                    Search {
-                        site: &site,
-                        subject: &running.subject,
-                        level,
-                        cores: row.cores,
-                        limits,
-                    }
-                    .run()
+                    let cores = contender.cores(row);
+                    Search { site: &site, subject: &running.subject, level, cores, limits }.run()
                 },
             );
             let (values, void) = match measured {

@@ -35,9 +35,17 @@ pub(super) struct Population {
 /// The guards and vanguards in a random order. Each subject takes its relays from the front, so all
 /// have the same first guards and the same second layer behind them.
 pub(super) struct Draw<'a> {
-    guards: Vec<(&'a Relay, u32)>,
-    vanguards: Vec<(&'a Relay, u32)>,
+    relays: &'a [Relay],
+    /// In the order of `relays`.
+    bandwidths_kb: Vec<u32>,
+    /// Indices of `relays`.
+    guards: Vec<usize>,
+    /// The same.
+    vanguards: Vec<usize>,
 }
+
+/// The indices of the guards, the second layer and the third layer of one stack or daemon.
+type RelayLayers = [Vec<usize>; 3];
 
 /// How a subject uses the relays of a draw.
 #[derive(Clone, Copy)]
@@ -83,44 +91,48 @@ impl Population {
 impl<'a> Draw<'a> {
     /// `relays` are in the order of [`Population::bandwidths_kb`].
     pub(super) fn new(population: &Population, relays: &'a [Relay], seed: u64) -> Draw<'a> {
-        let mut guards = Vec::from_iter(relays.iter().zip(population.bandwidths_kb()));
+        let bandwidths_kb = population.bandwidths_kb();
+        let mut guards = Vec::from_iter(0..bandwidths_kb.len());
         let mut vanguards = guards.split_off(population.guards.len());
         let mut rng = StdRng::seed_from_u64(seed);
         guards.shuffle(&mut rng);
         vanguards.shuffle(&mut rng);
-        Draw { guards, vanguards }
+        Draw { relays, bandwidths_kb, guards, vanguards }
     }
 
     /// Returns the relays of each stack or daemon.
     pub(super) fn assignments(&self, usage: RelayUse) -> Vec<Assignment> {
-        let assignment = |layers: [&[(&Relay, u32)]; 3]| {
+        let assignment = |layers: RelayLayers| {
             let [guards, second, third] = layers
-                .map(|layer| Vec::from_iter(layer.iter().map(|(relay, _)| Relay::clone(relay))));
+                .map(|layer| Vec::from_iter(layer.into_iter().map(|at| self.relays[at].clone())));
             Assignment { guards, second, third }
         };
         self.layers(usage).map(assignment).collect()
     }
 
     pub(super) fn limits(&self, usage: RelayUse) -> RelayLimits {
-        let bandwidths = |layer: &[(&Relay, u32)]| Vec::from_iter(layer.iter().map(|(_, kb)| *kb));
-        limits(
-            &Vec::from_iter(self.layers(usage).map(|layers| layers.map(bandwidths))),
-            usage.is_weighted,
-        )
+        limits(&Vec::from_iter(self.layers(usage)), &self.bandwidths_kb, usage.is_weighted)
     }
 
-    fn layers(&self, usage: RelayUse) -> impl Iterator<Item = [&[(&'a Relay, u32)]; 3]> {
-        let vanguards = self.vanguards.chunks_exact(4 + usage.third_layer);
-        let clients = self.guards.as_chunks::<2>().0.iter().zip(vanguards).take(usage.clients);
-        clients.map(|(guards, vanguards)| [guards, &vanguards[..4], &vanguards[4..]])
+    /// Returns the layers of each stack or daemon. If the vanguards do not suffice for all, a third
+    /// layer overlaps the second layers of the next stacks.
+    fn layers(&self, usage: RelayUse) -> impl Iterator<Item = RelayLayers> {
+        let each = 4 + usage.third_layer;
+        let step = each.min(self.vanguards.len() / usage.clients);
+        (0..usage.clients).map(move |client| {
+            let vanguards = self.vanguards.iter().cycle().skip(client * step).take(each);
+            let mut second = Vec::from_iter(vanguards.copied());
+            let third = second.split_off(4);
+            [self.guards[2 * client..][..2].to_vec(), second, third]
+        })
     }
 }
 
-/// Returns the limits of stacks or daemons whose three layers have these bandwidths. The weights
-/// are the classes of docs/reference/capacity.md.
-fn limits(clients: &[[Vec<u32>; 3]], is_weighted: bool) -> RelayLimits {
-    let weight = |hop: usize, kb: u32| {
-        let size = f64::from(kb) / f64::from(MEDIAN_KB);
+/// Returns the limits of stacks or daemons on relays with these bandwidths. The weights are the
+/// classes of docs/reference/capacity.md.
+fn limits(clients: &[RelayLayers], bandwidths_kb: &[u32], is_weighted: bool) -> RelayLimits {
+    let weight = |hop: usize, relay: usize| {
+        let size = f64::from(bandwidths_kb[relay]) / f64::from(MEDIAN_KB);
         match hop {
             _ if !is_weighted => 1.0,
             0 if size < 0.5 => 0.25,
@@ -128,20 +140,23 @@ fn limits(clients: &[[Vec<u32>; 3]], is_weighted: bool) -> RelayLimits {
             _ => size.log2().round().clamp(-4.0, 0.0).exp2(),
         }
     };
-    let layer_weight = |hop, layer: &[u32]| layer.iter().map(|kb| weight(hop, *kb)).sum::<f64>();
+    let layer_weight = |hop, layer: &[usize]| layer.iter().map(|at| weight(hop, *at)).sum::<f64>();
     let total: f64 = clients.iter().map(|layers| layer_weight(0, &layers[0])).sum();
-    let mut model_kb = f64::INFINITY;
+    let mut shares = vec![0.0; bandwidths_kb.len()];
     for layers in clients {
         let client_share = layer_weight(0, &layers[0]) / total;
         for (hop, layer) in layers.iter().enumerate() {
-            for kb in layer {
-                let share = client_share * weight(hop, *kb) / layer_weight(hop, layer);
-                model_kb = model_kb.min(f64::from(*kb) / share);
+            for &relay in layer {
+                shares[relay] += client_share * weight(hop, relay) / layer_weight(hop, layer);
             }
         }
     }
-    let guards_kb = clients.iter().flat_map(|layers| &layers[0]).sum::<u32>().into();
-    RelayLimits { model_kb, guards_kb }
+    let full_at = bandwidths_kb.iter().zip(shares).map(|(kb, share)| f64::from(*kb) / share);
+    let guards = clients.iter().flat_map(|layers| &layers[0]);
+    RelayLimits {
+        model_kb: full_at.fold(f64::INFINITY, f64::min),
+        guards_kb: guards.map(|guard| f64::from(bandwidths_kb[*guard])).sum(),
+    }
 }
 
 #[cfg(test)]
@@ -150,9 +165,17 @@ mod tests {
 
     #[test]
     fn the_model_is_full_with_the_smallest_relay_or_with_the_smallest_weighted_layer() {
-        let stack = [[vec![1000, 1000], vec![205, 820, 820, 820], vec![2000; 8]]];
+        let bandwidths_kb = [&[1000, 1000, 205, 820, 820, 820][..], &[2000; 8]].concat();
+        let stack = [[0..2, 2..6, 6..14].map(Vec::from_iter)];
         let expected = |model_kb| RelayLimits { model_kb, guards_kb: 2000.0 };
-        assert_eq!(limits(&stack, false), expected(820.0));
-        assert_eq!(limits(&stack, true), expected(2000.0));
+        assert_eq!(limits(&stack, &bandwidths_kb, false), expected(820.0));
+        assert_eq!(limits(&stack, &bandwidths_kb, true), expected(2000.0));
+    }
+
+    #[test]
+    fn a_vanguard_of_two_stacks_carries_the_bytes_of_both() {
+        let stacks =
+            [[0..1, 2..3, 3..4], [1..2, 3..4, 2..3]].map(|stack| stack.map(Vec::from_iter));
+        assert_eq!(limits(&stacks, &[1000, 1000, 600, 900], false).model_kb, 600.0);
     }
 }

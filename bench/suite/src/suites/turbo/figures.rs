@@ -1,4 +1,4 @@
-//! The bounded figure of `turbo`, its table and its picture.
+//! The bounded figures of `turbo`, its table and its picture.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -17,27 +17,36 @@ pub(super) const MODEL: &str = "model_mbit";
 /// 1 if the machine had no CPU time left for the next rate, and else 0.
 pub(super) const IS_MACHINE_FULL: &str = "machine_was_full";
 
-/// The bound on RustBalance's rate with four instances, as a multiple of the other binary's.
+/// The bound on RustBalance's rate through two guards, as a multiple of the other binary's.
 pub(crate) const BESIDE_OTHER: &str = "turbo.other";
+/// The bound on its rate through eight guards, as a multiple of C tor's.
+const EIGHT_GUARDS: &str = "turbo.eight-guards";
 
 /// Returns each bound's name and value.
-pub(crate) fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 2] {
-    let ratios = [Contender::Ours, Contender::Again]
-        .map(|ours| rate_ratios(samples, ROWS[1], ours, Contender::Other));
-    let rates = summary(samples, NAME, &ROWS[1].case(), &[Contender::Ours.name()], RATE);
+pub(crate) fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 4] {
+    let beside = |row, peer| {
+        let ratios =
+            [Contender::Ours, Contender::Again].map(|ours| rate_ratios(samples, row, ours, peer));
+        Summary::of(&ratios.concat()).map(|ratios| ratios.median)
+    };
+    let rates = summary(samples, NAME, &ROWS[0].case(), &[Contender::Ours.name()], RATE);
     [
         ("turbo.median", rates.map(|rates| rates.median)),
-        (BESIDE_OTHER, Summary::of(&ratios.concat()).map(|ratios| ratios.median)),
+        (BESIDE_OTHER, beside(ROWS[0], Contender::Other)),
+        ("turbo.two-guards", beside(ROWS[0], Contender::CTor)),
+        (EIGHT_GUARDS, beside(ROWS[1], Contender::CTor)),
     ]
 }
 
-/// Returns whether a run of this suite has left out the row that its bounds are about.
-pub(crate) fn is_left_out(samples: &[Sample]) -> bool {
-    !samples.iter().any(|sample| {
-        sample.suite == NAME
-            && sample.case == ROWS[1].case()
-            && sample.subject == Contender::Ours.name()
-    })
+/// Returns whether a run of this suite has left out a subject that the `bound` is about.
+pub(crate) fn is_left_out(bound: &str, samples: &[Sample]) -> bool {
+    let case = if bound == EIGHT_GUARDS { ROWS[1].case() } else { ROWS[0].case() };
+    let has_run = |contender: Contender| {
+        samples.iter().any(|sample| {
+            sample.suite == NAME && sample.case == case && sample.subject == contender.name()
+        })
+    };
+    !has_run(Contender::Ours) || (bound.ends_with("-guards") && !has_run(Contender::CTor))
 }
 
 /// Returns the table for the report's first page, and draws it into `dir`; empty without a run.
@@ -63,15 +72,14 @@ pub(crate) fn report(dir: &Path, samples: &[Sample]) -> Result<String> {
             let ratio = ratio.filter(|_| contender != Contender::Ours);
             let _ = writeln!(
                 rows,
-                "| {} | {} | {} | {} | {rate} | {:.0} | {} | {count} |",
-                row.cores,
-                row.mbit,
+                "| {} | {} | {} | {rate} | {:.0} | {} | {count} |",
+                row.guards(),
                 contender.name(),
-                2 * contender.usage(row).clients,
+                contender.cores(row),
                 model.median,
                 ratio.map_or("-".to_owned(), |ratio| format!("{:.2}", ratio.median)),
             );
-            let label = format!("{}{}:", row.cores, if is_modelled { ", modelled" } else { "" });
+            let label = format!("{}{}:", row.guards(), if is_modelled { ", modelled" } else { "" });
             bars.push(Bar { label, series, summary: if is_modelled { model } else { measured } });
         }
     }
@@ -79,13 +87,19 @@ pub(crate) fn report(dir: &Path, samples: &[Sample]) -> Result<String> {
         return Ok(String::new());
     }
     let names = contenders.map(|contender| contender.name().to_owned());
-    plot::bars(&dir.join("turbo.svg"), "The rate on 1, 4 and 16 cores", "Mbit/s", &names, &bars)?;
+    plot::bars(
+        &dir.join("turbo.svg"),
+        "The rate by the number of guards",
+        "Mbit/s",
+        &names,
+        &bars,
+    )?;
     Ok(format!(
         "\n## Turbo\n\nMbit/s, scaled back to the public network: the median of the draws, with \
          the least and the most. The ratio is RustBalance's rate to the subject's, as the median \
          of the draws in which the machine was full for neither.\n\n\
-         | cores | aim | subject | guards | rate | model | ratio | draws |\n\
-         |---|---|---|---|---|---|---|---|\n{rows}\n![The rates as bars](turbo.svg)\n"
+         | guards | subject | cores | rate | model | ratio | draws |\n\
+         |---|---|---|---|---|---|---|\n{rows}\n![The rates as bars](turbo.svg)\n"
     ))
 }
 

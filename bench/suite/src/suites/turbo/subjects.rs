@@ -17,11 +17,11 @@ use crate::subject::{self, OTHER, Subject};
 pub(super) enum Contender {
     /// RustBalance with the row's bandwidth_mbit
     Ours,
-    /// The same once more, for the noise; only with 4 cores
+    /// The same once more, for the noise; only with 2 guards
     Again,
-    /// The binary of --other with its defaults; only with 4 cores
+    /// The binary of --other with its defaults; only with 2 guards
     Other,
-    /// A C tor daemon for each core, with OnionBalance and HAProxy
+    /// A C tor daemon for each two guards, with OnionBalance and HAProxy
     CTor,
 }
 
@@ -44,18 +44,23 @@ impl Contender {
     pub(super) fn runs_in(self, row: Row, other: Option<&Path>) -> bool {
         match self {
             Contender::Ours | Contender::CTor => true,
-            Contender::Again => row == ROWS[1],
-            Contender::Other => row == ROWS[1] && other.is_some(),
+            Contender::Again => row == ROWS[0],
+            Contender::Other => row == ROWS[0] && other.is_some(),
         }
     }
 
-    pub(super) fn usage(self, row: Row) -> RelayUse {
+    /// Returns its data threads or daemons.
+    pub(super) fn cores(self, row: Row) -> usize {
+        if self == Contender::CTor { row.stacks } else { row.instances }
+    }
+
+    fn usage(self, row: Row) -> RelayUse {
         match self {
             Contender::Ours | Contender::Again => {
                 RelayUse { clients: row.stacks, third_layer: 8, is_weighted: true }
             }
             Contender::Other => RelayUse { clients: 1, third_layer: 8, is_weighted: false },
-            Contender::CTor => RelayUse { clients: row.cores, third_layer: 0, is_weighted: false },
+            Contender::CTor => RelayUse { clients: row.stacks, third_layer: 0, is_weighted: false },
         }
     }
 
@@ -86,15 +91,15 @@ impl Contender {
             let roots = daemons.iter().map(|daemon| daemon.pid).chain(others).collect();
             Subject::of_processes(self.name().to_owned(), balance.hostname, roots)
         } else {
-            let (binary, setting) = if self == Contender::Other {
-                (other.context("there is no other binary")?, String::new())
+            let (binary, keys) = if self == Contender::Other {
+                (other.context("there is no other binary")?, "")
             } else {
-                (&*site.rustbalance, format!("bandwidth_mbit = {}\n", row.mbit))
+                (&*site.rustbalance, row.keys)
             };
             let tables = format!(
-                "{}[turbo]\ninstances = {}\npin = false\n{setting}{}",
+                "{}[turbo]\ninstances = {}\npin = false\n{keys}\n{}",
                 subject::service(site),
-                row.cores,
+                row.instances,
                 site.lab.arti_toml()
             );
             Subject::with_state(self.name(), site, binary, &tables, |state_dir| {
@@ -109,7 +114,7 @@ impl Contender {
             None => Vec::new(),
             Some(percent) if self == Contender::CTor => {
                 let limit = |pid: &u32| Quotas::for_process(*pid, percent);
-                roots[..row.cores].iter().map(limit).collect::<Result<_>>()?
+                roots[..row.stacks].iter().map(limit).collect::<Result<_>>()?
             }
             Some(percent) => vec![Quotas::for_data_threads(roots[0], percent)?],
         };
