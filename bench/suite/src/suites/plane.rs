@@ -94,7 +94,8 @@ fn in_turns(
             results.push((subject.name.clone(), values));
         }
         for (subject, values) in results {
-            let (case, void) = (case.to_owned(), void.clone());
+            let case = case.to_owned();
+            let void = void.clone();
             bench.record(Sample { suite: NAME, case, subject, round, values, void })?;
         }
         bench.step(&format!("{NAME}, {case}, round {}", round + 1));

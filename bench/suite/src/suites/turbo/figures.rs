@@ -19,7 +19,9 @@ pub(super) const IS_MACHINE_FULL: &str = "machine_was_full";
 
 /// The bound on RustBalance's rate through two guards, as a multiple of the other binary's.
 pub(crate) const BESIDE_OTHER: &str = "turbo.other";
-/// The bound on its rate through eight guards, as a multiple of C tor's.
+/// The bound on that rate as a multiple of C tor's.
+const TWO_GUARDS: &str = "turbo.two-guards";
+/// The same through eight guards.
 const EIGHT_GUARDS: &str = "turbo.eight-guards";
 
 /// Returns each bound's name and value.
@@ -33,20 +35,24 @@ pub(crate) fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 4] {
     [
         ("turbo.median", rates.map(|rates| rates.median)),
         (BESIDE_OTHER, beside(ROWS[0], Contender::Other)),
-        ("turbo.two-guards", beside(ROWS[0], Contender::CTor)),
+        (TWO_GUARDS, beside(ROWS[0], Contender::CTor)),
         (EIGHT_GUARDS, beside(ROWS[1], Contender::CTor)),
     ]
 }
 
 /// Returns whether a run of this suite has left out a subject that the `bound` is about.
 pub(crate) fn is_left_out(bound: &str, samples: &[Sample]) -> bool {
-    let case = if bound == EIGHT_GUARDS { ROWS[1].case() } else { ROWS[0].case() };
-    let has_run = |contender: Contender| {
+    let (row, contenders) = match bound {
+        TWO_GUARDS => (ROWS[0], &[Contender::Ours, Contender::CTor][..]),
+        EIGHT_GUARDS => (ROWS[1], &[Contender::Ours, Contender::CTor][..]),
+        _ => (ROWS[0], &[Contender::Ours][..]),
+    };
+    let case = row.case();
+    !contenders.iter().all(|contender| {
         samples.iter().any(|sample| {
             sample.suite == NAME && sample.case == case && sample.subject == contender.name()
         })
-    };
-    !has_run(Contender::Ours) || (bound.ends_with("-guards") && !has_run(Contender::CTor))
+    })
 }
 
 /// Returns the table for the report's first page, and draws it into `dir`; empty without a run.
