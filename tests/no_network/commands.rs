@@ -117,6 +117,7 @@ fn one_picture_of_the_live_view_needs_no_terminal_and_nobody_is_an_error() {
 fn a_reader_that_has_left_is_no_failure_and_a_full_disk_is_one() {
     let place = place();
     assert_eq!(place.rustbalance(&["key", "new", "main.key"]).code, 0);
+    let _process = Process::start(&place);
     let torrc = "HiddenServiceDir site\nHiddenServicePort 80 127.0.0.1:2\n";
     std::fs::write(place.path("torrc"), torrc).expect("there is room");
     for arguments in [
@@ -124,6 +125,8 @@ fn a_reader_that_has_left_is_no_failure_and_a_full_disk_is_one() {
         &["check", "--config", "rustbalance.toml"],
         &["import", "torrc", "torrc"],
         &["completions", "bash"],
+        &["status", "--json", "--config", "rustbalance.toml"],
+        &["events", "--config", "rustbalance.toml"],
     ] {
         let (reader, writer) = std::io::pipe().expect("there are pipes");
         drop(reader);

@@ -1,7 +1,7 @@
 //! `rustbalance events`: prints the event log of the running service, and with `--follow` keeps
 //! printing new events.
 
-use std::io::Write as _;
+use std::io::{ErrorKind, Write as _};
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -11,6 +11,7 @@ use rustbalance_admin::client::{self, AskError};
 use rustbalance_status::EventStatus;
 
 use crate::args::Target;
+use crate::errors::Context as _;
 use crate::limits;
 use crate::output::{finish, with_socket};
 
@@ -53,7 +54,7 @@ pub(crate) fn run(args: &EventsArgs) -> ExitCode {
 
 /// Prints the past events and, with `--follow`, all later ones. Only the first request may fail the
 /// command: afterwards it waits for a service that does not answer.
-fn print_events(socket: &Path, args: &EventsArgs) -> Result<(), AskError> {
+fn print_events(socket: &Path, args: &EventsArgs) -> anyhow::Result<()> {
     let mut cursor = EventCursor::default();
     let mut events = fetch_new(socket, &mut cursor)?;
     if let Some(last) = args.last {
@@ -62,8 +63,12 @@ fn print_events(socket: &Path, args: &EventsArgs) -> Result<(), AskError> {
     }
     let mut is_unreachable = false;
     loop {
-        // Stop when standard output is closed, as by `| head`.
-        if print(&events, args.json).is_err() || !args.follow {
+        match print(&events, args.json) {
+            // The reader has left, as with `| head`.
+            Err(error) if error.kind() == ErrorKind::BrokenPipe => return Ok(()),
+            printed => printed.context("cannot write to standard output")?,
+        }
+        if !args.follow {
             return Ok(());
         }
         std::thread::sleep(Duration::from_millis(limits::WATCH_MS));

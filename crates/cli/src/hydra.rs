@@ -17,7 +17,7 @@ use rustbalance_types::clock;
 
 use crate::args::{EXIT_FAILED, EXIT_USAGE, Target};
 use crate::limits;
-use crate::output::{TextTable, fail, json, or_dash, show, with_socket};
+use crate::output::{TextTable, fail, json, or_dash, print_stdout, show, with_socket};
 
 /// Arguments of `hydra`.
 #[derive(Clone, Debug, Args)]
@@ -149,7 +149,9 @@ fn swap_and_wait(socket: &Path, args: &SwapArgs) -> Result<ExitCode, AskError> {
         services.retain(|service| swapped_services.contains(&service.name));
         match progress(&services, instance) {
             SwapProgress::Done => {
-                println!("instance {instance} has left the descriptors after {seconds:.1} s");
+                print_stdout(&format!(
+                    "instance {instance} has left the descriptors after {seconds:.1} s\n"
+                ));
                 return Ok(ExitCode::SUCCESS);
             }
             SwapProgress::Undone => {

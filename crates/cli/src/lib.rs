@@ -224,7 +224,7 @@ pub fn main() -> ExitCode {
     }
     // Only `run` keeps the signals blocked. For other commands, dropping the value unblocks them.
     let blocked_signals = matches!(cli.command, CliCommand::Run(_)).then_some(blocked_signals);
-    match cli.command {
+    let code = match cli.command {
         CliCommand::Run(args) => run::run(&args, blocked_signals),
         CliCommand::Check(args) => check::run(&args),
         CliCommand::Doctor(args) => doctor::run(&args),
@@ -254,7 +254,8 @@ pub fn main() -> ExitCode {
         CliCommand::Reload(args) => reload::run(&args),
         CliCommand::Upgrade(args) => upgrade::run(&args),
         CliCommand::Probe(args) => probe::run(&args),
-    }
+    };
+    output::report_lost_output(code)
 }
 
 /// Returns 0 for `--help` and `--version`, which clap reports as errors.

@@ -5,6 +5,7 @@ use std::fmt::Display;
 use std::io::{self, Write};
 use std::path::Path;
 use std::process::ExitCode;
+use std::sync::OnceLock;
 
 use rustbalance_admin::client::AskError;
 use rustbalance_status::view::format_bytes;
@@ -42,8 +43,8 @@ impl<T: Copy> TextTable<T> {
     }
 }
 
-/// Standard output, for a command that reports a failed write. A reader that has left, as with
-/// `| head`, is no failure: the rest of the text is dropped.
+/// Standard output. A reader that has left, as with `| head`, is no failure: the rest of the text
+/// is dropped.
 pub(crate) struct Stdout;
 
 impl Write for Stdout {
@@ -63,9 +64,22 @@ fn unless_reader_has_left<T>(result: io::Result<T>, otherwise: T) -> io::Result<
     }
 }
 
-/// Writes `text` to standard output. A closed output, as with `| head`, is not an error.
+/// The first failure of [`print_stdout`].
+static PRINT_ERROR: OnceLock<io::Error> = OnceLock::new();
+
+/// Writes `text` to [`Stdout`]. A failure must not stop a command between two of its changes, so
+/// [`report_lost_output`] reports it at the end.
 pub(crate) fn print_stdout(text: &str) {
-    let _ = io::stdout().write_all(text.as_bytes());
+    if let Err(error) = Stdout.write_all(text.as_bytes()).and_then(|()| Stdout.flush()) {
+        PRINT_ERROR.get_or_init(|| error);
+    }
+}
+
+/// Returns a command's exit code, which is no success if [`print_stdout`] has failed.
+pub(crate) fn report_lost_output(code: ExitCode) -> ExitCode {
+    let Some(error) = PRINT_ERROR.get() else { return code };
+    let failed = fail(EXIT_FAILED, format_args!("cannot write to standard output: {error}"));
+    if code == ExitCode::SUCCESS { failed } else { code }
 }
 
 /// Prints an error message, and returns `code` as the command's exit code.

@@ -390,7 +390,9 @@ pub(crate) fn start_error(error: StartError) -> Error {
         }
         StartError::NoService => ErrorKind::Config,
         StartError::Listen(_) => ErrorKind::Address,
-        StartError::Cluster(_) | StartError::WrongAes | StartError::Thread(_) => ErrorKind::Other,
+        StartError::Cluster(_) | StartError::Thread(_) => ErrorKind::Other,
+        // The processor is the same at the next start.
+        StartError::WrongAes => return Error::from_cause(ErrorKind::Other, error),
     };
     Error::from_cause(kind, error).transient()
 }
