@@ -44,8 +44,8 @@ pub(crate) struct Options {
     /// The rate of the uplink, or of both guards together, in Mbit/s
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u32).range(2..=100))]
     mbit: u32,
-    /// The cases that run at the same time, each with all subjects
-    #[arg(long, value_name = "N", default_value_t = 2)]
+    /// The cases that run at the same time, each with all subjects; one can fill two CPUs
+    #[arg(long, value_name = "N", default_value_t = 1)]
     #[arg(value_parser = clap::value_parser!(u8).range(1..=4))]
     at_once: u8,
 }
@@ -89,9 +89,10 @@ pub(crate) fn run(
     let turns = (0..rounds).flat_map(|round| groups.iter().map(move |plans| (round, plans)));
     let turns = &Mutex::new(turns);
     let next_turn = || turns.lock().unwrap_or_else(PoisonError::into_inner).next();
+    let at_once = if inputs.level == Level::Smoke { groups.len() } else { options.at_once.into() };
     let (sender, measured) = mpsc::sync_channel(0);
     std::thread::scope(|scope| {
-        for sender in vec![sender; options.at_once.into()] {
+        for sender in vec![sender; at_once] {
             let rough = &rough;
             scope.spawn(move || {
                 while let Some((round, plans)) = next_turn() {
