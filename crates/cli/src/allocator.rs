@@ -9,7 +9,7 @@
 //! `mi_malloc`, whenever they align well enough. They align to at most [`DEFAULT_ALIGNMENT`], which
 //! suffices for all but a handful of our types.
 //!
-//! mimalloc keeps a freed block's pages for a second or more. The pages of a huge block go back to
+//! mimalloc keeps a freed block's pages for some seconds. The pages of a huge block go back to
 //! the kernel at once, or two runs of scrypt in a row would hold twice 256 MiB.
 //!
 //! A block that shrinks by less than half stays where it is. `age` shrinks the buffer of a key that
@@ -18,7 +18,9 @@
 #![expect(unsafe_code, reason = "the calls of mimalloc")]
 
 use std::alloc::{GlobalAlloc, Layout};
+use std::ffi::{c_int, c_long};
 use std::ptr::NonNull;
+use std::time::Duration;
 
 use libmimalloc_sys::{
     mi_free, mi_malloc, mi_malloc_aligned, mi_realloc, mi_realloc_aligned, mi_zalloc,
@@ -38,15 +40,39 @@ const PAGE_BYTES_MAX: usize = 64 << 10;
 
 const _: () = assert!(2 * PAGE_BYTES_MAX <= HUGE_BYTES);
 
+/// mimalloc's `mi_option_allow_thp`, which `libmimalloc-sys` 0.1 does not export.
+const OPTION_ALLOW_THP: c_int = 43;
+
+/// The pause of [`purge_regularly`].
+const PURGE_INTERVAL: Duration = Duration::from_secs(2);
+
 /// The global allocator, which forwards to mimalloc.
 #[derive(Debug)]
 pub struct Allocator;
 
-// SAFETY: the signature is that of mimalloc.h, and any thread may call the function at any time.
+// SAFETY: the signatures are those of mimalloc.h, and any thread may call these at any time.
 unsafe extern "C" {
     /// Releases free memory that mimalloc has cached for the calling thread; with `force`, all of
     /// that memory.
     safe fn mi_collect(force: bool);
+
+    /// Sets an option, unless the environment has set it.
+    safe fn mi_option_set_default(option: c_int, value: c_long);
+}
+
+/// Lets mimalloc return free ranges of any size to the kernel. By default it keeps those under
+/// 2 MiB, so as not to split huge pages, of which this process has none.
+pub(crate) fn purge_small_ranges() {
+    mi_option_set_default(OPTION_ALLOW_THP, 1);
+}
+
+/// Returns to the kernel the pages that have been free for some seconds, and never ends. mimalloc
+/// looks for them only after many allocations, so a quiet process would keep its peak.
+pub(crate) async fn purge_regularly() {
+    loop {
+        tokio::time::sleep(PURGE_INTERVAL).await;
+        mi_collect(false);
+    }
 }
 
 /// Returns to the kernel the free memory that mimalloc has cached for the calling thread. Each core
@@ -150,37 +176,55 @@ mod tests {
 
     use super::*;
 
-    /// In the environment of the process in which [`what_was_freed_is_given_back`] runs.
+    /// In the environment of a process that runs only one test.
     const ALONE: &str = "RUSTBALANCE_TEST_ALONE";
 
-    /// 200 MB that a thread has allocated and freed are no memory of the process any more. Other
-    /// tests allocate as well, so this one runs in a process of its own.
-    #[test]
-    fn what_was_freed_is_given_back() {
-        const BLOCKS: usize = 200_000;
+    /// Allocates 200 MB in blocks of `size`, frees every `step`th, and checks that over half of
+    /// their bytes have left the process after `purge`. Other tests allocate as well, so the calling
+    /// `test` runs again in a process of its own.
+    fn assert_is_given_back(test: &str, size: usize, step: usize, purge: fn()) {
         if std::env::var_os(ALONE).is_none() {
             let mut alone = Command::new(std::env::current_exe().expect("this program"));
-            let name = "allocator::tests::what_was_freed_is_given_back";
-            let output = alone.args(["--exact", name]).env(ALONE, "1").output();
+            let name = format!("allocator::tests::{test}");
+            let output = alone.args(["--exact", &name]).env(ALONE, "1").output();
             let output = output.expect("it can be started");
             let said = String::from_utf8_lossy(&output.stdout);
             assert!(output.status.success() && said.contains("1 passed"), "{said}");
             return;
         }
+        purge_small_ranges();
         let held = || rustbalance_runtime::memory::held_bytes().expect("the kernel says it");
-        let layout = Layout::from_size_align(1024, 8).expect("it is one");
-        // SAFETY: the size is not zero; each block is written within its size, and freed once.
+        let layout = Layout::from_size_align(size, 8).expect("it is one");
+        let count = 200_000 * 1024 / size;
+        // SAFETY: the size is not zero; each block is written within its size, and freed at most once.
         let used = unsafe {
-            let blocks: Vec<_> = (0..BLOCKS).map(|_| Allocator.alloc(layout)).collect();
-            blocks.iter().for_each(|block| block.write_bytes(0x55, layout.size()));
+            let blocks: Vec<_> = (0..count).map(|_| Allocator.alloc(layout)).collect();
+            blocks.iter().for_each(|block| block.write_bytes(0x55, size));
             let used = held();
-            blocks.into_iter().for_each(|block| Allocator.dealloc(block, layout));
+            blocks.into_iter().step_by(step).for_each(|block| Allocator.dealloc(block, layout));
             used
         };
-        trim();
+        purge();
         let kept = held();
-        let freed = (BLOCKS * layout.size()) as u64;
-        assert!(used > freed && kept < freed / 2, "{used} bytes were held, then {kept}");
+        let allocated = (count * size) as u64;
+        let freed = allocated / step as u64;
+        assert!(used > allocated && kept < allocated - freed / 2, "{used} bytes, then {kept}");
+    }
+
+    #[test]
+    fn what_was_freed_is_given_back() {
+        assert_is_given_back("what_was_freed_is_given_back", 1024, 1, trim);
+    }
+
+    #[test]
+    fn a_quiet_process_gives_back_gaps_of_a_megabyte() {
+        assert_is_given_back("a_quiet_process_gives_back_gaps_of_a_megabyte", 1 << 20, 2, || {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
+            runtime.expect("it needs nothing").block_on(async {
+                // It polls the loop before the deadline, so a late wake-up purges too.
+                tokio::time::timeout(5 * PURGE_INTERVAL, purge_regularly()).await.ok();
+            });
+        });
     }
 
     #[test]

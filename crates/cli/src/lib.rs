@@ -204,6 +204,7 @@ pub fn command() -> clap::Command {
 /// Parses the command line and runs its subcommand.
 pub fn main() -> ExitCode {
     let blocked_signals = signals::block();
+    allocator::purge_small_ranges();
     let parse = |found| Ok((Cli::from_arg_matches(&found)?, argument::is_among_paths(&found)));
     let cli = match command().try_get_matches().and_then(parse) {
         Ok((cli, false)) => cli,

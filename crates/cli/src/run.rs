@@ -170,6 +170,7 @@ async fn main_loop(
     let (exit_sender, mut successor_exits) = tokio::sync::mpsc::channel::<ExitStatus>(1);
     let mut watchdog = std::pin::pin!(feed_watchdog(running));
     let mut hung = std::pin::pin!(running.hung_cores(hang_timeout()));
+    let mut purging = std::pin::pin!(allocator::purge_regularly());
     let mut is_stopping = false;
     let mut live_successors = 0_usize;
     loop {
@@ -188,6 +189,7 @@ async fn main_loop(
                 changed.map_err(|_| "the control core died".to_owned())?;
             }
             () = &mut watchdog, if !current.handed_over => {}
+            () = &mut purging => {}
             hung = &mut hung => exit_on_hang(&hung),
             Some(status) = successor_exits.recv() => {
                 systemd.forget_status();
