@@ -180,8 +180,8 @@ mod tests {
     const ALONE: &str = "RUSTBALANCE_TEST_ALONE";
 
     /// Allocates 200 MB in blocks of `size`, frees every `step`th, and checks that over half of
-    /// their bytes have left the process after `purge`. Other tests allocate as well, so the calling
-    /// `test` runs again in a process of its own.
+    /// their bytes have left the process after `purge`. Other tests allocate as well, so the
+    /// calling `test` runs again in a process of its own.
     fn assert_is_given_back(test: &str, size: usize, step: usize, purge: fn()) {
         if std::env::var_os(ALONE).is_none() {
             let mut alone = Command::new(std::env::current_exe().expect("this program"));
@@ -196,7 +196,7 @@ mod tests {
         let held = || rustbalance_runtime::memory::held_bytes().expect("the kernel says it");
         let layout = Layout::from_size_align(size, 8).expect("it is one");
         let count = 200_000 * 1024 / size;
-        // SAFETY: the size is not zero; each block is written within its size, and freed at most once.
+        // SAFETY: the size is not zero; a block is written within its size, and not freed twice.
         let used = unsafe {
             let blocks: Vec<_> = (0..count).map(|_| Allocator.alloc(layout)).collect();
             blocks.iter().for_each(|block| block.write_bytes(0x55, size));
