@@ -241,13 +241,18 @@ fn in_thirty_epochs_of_roulette_no_request_fails() {
         for _ in 0..epochs {
             let now = epoch();
             let drawn = named(&nodes, 2).into_iter().map(|at| NAMES[at].to_owned()).collect();
+            let (mut publisher, mut held) = (0, BTreeSet::new());
             wait_until("HSDirs hold the points of the nodes that were drawn", 80, || {
-                let publisher = publisher_of(&nodes, 6);
+                publisher = publisher_of(&nodes, 6);
                 let found = held_with_names(&nodes[publisher].service);
                 let name = |one: Option<String>| one.unwrap_or_else(|| NAMES[publisher].to_owned());
-                (found.into_values().map(name).collect::<BTreeSet<_>>() == drawn).then_some(())
+                held = found.into_values().map(name).collect();
+                (held == drawn).then_some(())
             })
-            .unwrap_or_else(|error| panic!("epoch {now:?}: {error}"));
+            .unwrap_or_else(|error| {
+                let log = nodes[publisher].service.log();
+                panic!("epoch {now:?}: {error}: {held:?}, not {drawn:?}\n{log}")
+            });
             wait_until("the next epoch", 160, || (epoch() != now).then_some(()))
                 .unwrap_or_else(|error| panic!("{error}\n{}", nodes[0].service.log()));
         }
