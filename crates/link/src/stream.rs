@@ -26,7 +26,7 @@ use futures::io::{AllowStdIo, AsyncRead, AsyncWrite};
 use nix::sys::socket::setsockopt;
 use nix::sys::socket::sockopt::IpBindAddressNoPort;
 use rustbalance_runtime::tcp_info::{TcpInfo, tcp_info};
-use rustbalance_runtime::unsent::{set_pacing_rate, unsent_bytes};
+use rustbalance_runtime::unsent::{set_pacing_rate, undelivered_bytes, unsent_bytes};
 use rustbalance_runtime::{CoreHandle, open_files, ring};
 use tokio::io::ReadBuf;
 use tokio::net::{TcpSocket, TcpStream};
@@ -243,9 +243,11 @@ impl LinkStream {
         }
     }
 
-    /// Returns the bytes that the kernel has taken and not sent yet. Takes a system call.
-    pub(crate) fn kernel_unsent_bytes(&self) -> usize {
-        unsent_bytes(self.socket.options().as_fd())
+    /// Returns the bytes that the kernel has taken and not sent yet; for the unix socket of a guest,
+    /// those that the host has not read. Takes a system call.
+    pub(crate) fn kernel_unsent_bytes(&self, is_guest: bool) -> usize {
+        let read_count = if is_guest { undelivered_bytes } else { unsent_bytes };
+        read_count(self.socket.options().as_fd())
     }
 
     /// Returns the bytes that the link has carried in both directions.
@@ -266,13 +268,18 @@ impl LinkStream {
 
     /// Limits the unsent bytes of the ring, and those of the kernel, to about `bytes` each. The
     /// limits never exceed their defaults. Takes a system call.
-    pub(crate) fn set_unsent_bytes_max(&self, bytes: usize) {
+    pub(crate) fn set_unsent_bytes_max(&self, bytes: usize, is_guest: bool) {
         if let LinkSocket::Ring(socket) = &self.socket {
             socket.set_outgoing_bytes_max(bytes);
         }
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX).min(limits::LINK_UNSENT_BYTES_MAX);
-        // Fails only while the link leads through a unix socket to another process.
-        let _ = self.socket.options().set_tcp_notsent_lowat(bytes);
+        let options = self.socket.options();
+        // Without the limit, the link only has longer round trips.
+        let _ = if is_guest {
+            options.set_send_buffer_size(bytes as usize)
+        } else {
+            options.set_tcp_notsent_lowat(bytes)
+        };
     }
 
     /// Limits the bytes a second that the kernel sends, or lifts the limit. Takes a system call.

@@ -99,19 +99,26 @@ fn a_full_service_finishes_pages_says_that_it_is_full_and_blames_no_relay() {
     wait_until("links with room", 60, has_room).expect("the crowd has left");
 }
 
-/// The simulation holds the exact share. Here about 20 pages arrive in each span, and chance
-/// decides a few of them.
+/// The simulation holds the exact share. Here about 15 pages arrive in each span, and chance
+/// decides a few of them. The first span begins once both links are overloaded.
 #[test]
 fn an_upgrade_in_a_crowd_goes_on_finishing_pages() {
-    let site = RoughService::start();
+    // The uplink's queue holds less than one packet of the lab's usual size.
+    let options = RoughOptions {
+        delay: true,
+        quiet: true,
+        machine_mtu: Some(1_500),
+        ..RoughOptions::default()
+    };
+    let site = RoughService::start_with(options, Spec::default());
     site.machine.limit_uplink(UPLINK_BYTES_PER_SECOND);
     let served = std::thread::scope(|scope| {
-        let crowd = scope.spawn(|| send_crowd(&site, 170));
-        last_for(100);
+        let crowd = scope.spawn(|| send_crowd(&site, 200));
+        last_for(130);
         upgrading::replace(&site.machine.lab, &site.service).expect("the upgrade works");
         crowd.join().expect("no panic")
     });
-    let [before, after] = [50..100, 100..150].map(|span| count_pages(&served[span]));
+    let [before, after] = [80..130, 130..180].map(|span| count_pages(&served[span]));
     println!("{before} of 50 pages before the upgrade, and {after} of 50 after it");
     assert!(before >= 10 && 3 * after >= 2 * before, "{served:?}");
 }

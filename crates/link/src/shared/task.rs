@@ -102,6 +102,9 @@ impl LinkTask {
         }
         connection.check_state_timer(cx)?;
         let handover_ended = was_handing_over && !connection.is_handing_over();
+        if handover_ended && connection.is_guest() {
+            connection.stream.set_unsent_bytes_max(self.link.budget.half_bytes(), true);
+        }
         self.poll_budget(connection, cx);
         self.poll_pacing(connection, cx);
         self.poll_samples(connection, cx);
@@ -169,17 +172,18 @@ impl LinkTask {
     /// socket gets room, the kernel's queue is shorter than usual.
     fn poll_budget(&mut self, connection: &LinkConnection, cx: &mut Context<'_>) {
         let budget = &self.link.budget;
+        let is_guest = connection.is_guest();
         poll_timer(&mut self.rate_timer, cx, || {
             std::mem::take(&mut self.was_socket_full).then(|| {
                 let is_kernel_full =
-                    connection.stream.kernel_unsent_bytes() >= budget.kernel_full_bytes();
+                    connection.stream.kernel_unsent_bytes(is_guest) >= budget.kernel_full_bytes();
                 let sample = RateSample {
                     at: time::cached_now(),
                     sent_bytes: connection.sent_bytes,
                     is_kernel_full,
                 };
                 budget.adjust(self.rate_sample.replace(sample), sample);
-                connection.stream.set_unsent_bytes_max(budget.half_bytes());
+                connection.stream.set_unsent_bytes_max(budget.half_bytes(), is_guest);
                 sample.at + Duration::from_millis(limits::RATE_SAMPLE_MS.start)
             })
         });
@@ -202,7 +206,7 @@ impl LinkTask {
                     condition: self.link.pressure.condition(at),
                     sent_bytes: connection.sent_bytes,
                     // The ring of a slow link holds about the smallest budget.
-                    unsent_bytes: connection.stream.kernel_unsent_bytes()
+                    unsent_bytes: connection.stream.kernel_unsent_bytes(false)
                         + limits::BUDGET_BYTES_MIN,
                     create_delay: connection.parties.observer.take_create_delay(),
                 };

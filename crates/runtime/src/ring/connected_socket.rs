@@ -59,6 +59,8 @@ pub(super) struct SocketState {
     /// bytes arrive faster than they are read. The next receive then waits until the reader has
     /// emptied `received`.
     pub(super) is_reader_behind: bool,
+    /// Whether every receive waits until the reader has emptied `received`.
+    pub(super) has_stopped_reading_ahead: bool,
     /// The start time of the last receive that went directly into a *piece*, one of the vectors of
     /// `received`. It shows how fast the reader consumes pieces.
     pub(super) piece_begun_at: Option<Instant>,
@@ -99,10 +101,16 @@ impl SocketState {
             .saturating_sub(waiting + usize::from(self.outgoing_reduction_bytes))
     }
 
+    /// Whether the next receive has to wait until the reader has emptied the queue.
+    pub(super) fn waits_for_reader(&self) -> bool {
+        (self.is_reader_behind || self.has_stopped_reading_ahead) && self.received.len() > 0
+    }
+
     /// Whether a receive should start: the reader has caught up, and no receive is in flight.
     pub(super) fn should_receive(&self) -> bool {
-        let low_water = if self.is_reader_behind { 0 } else { unread_bytes_max() / 2 };
-        self.received.len() <= low_water && self.receiving.is_none() && self.receive_end.is_none()
+        let has_caught_up =
+            !self.waits_for_reader() && self.received.len() <= unread_bytes_max() / 2;
+        has_caught_up && self.receiving.is_none() && self.receive_end.is_none()
     }
 
     /// Whether the caller must ask the ring to receive. Returns `true` only once until the ring has

@@ -134,9 +134,8 @@ impl Receive {
     ) -> Option<Receive> {
         let mut state = socket.state.lock();
         state.is_receive_requested = false;
-        let waits_for_reader = state.is_reader_behind && state.received.len() > 0;
         let has_ended = state.closed || state.has_stopped_receiving || state.receive_end.is_some();
-        if state.receiving.is_some() || waits_for_reader || has_ended {
+        if state.receiving.is_some() || state.waits_for_reader() || has_ended {
             return None;
         }
         state.receiving = Some(key);
@@ -145,7 +144,10 @@ impl Receive {
             ReceiveMode::Epoll
         } else if state.is_reader_behind {
             ReceiveMode::IntoPiece
-        } else if state.single_receives_left == 0 && !overload::is_scarce() {
+        } else if state.single_receives_left == 0
+            && !state.has_stopped_reading_ahead
+            && !overload::is_scarce()
+        {
             ReceiveMode::Multishot
         } else {
             ReceiveMode::Once
@@ -226,6 +228,7 @@ impl Receive {
         tick.to_wake.extend(state.reader.take());
         if completion.more {
             let must_cancel = match self.mode {
+                _ if state.has_stopped_reading_ahead => true,
                 // `queue_bytes` has decided to change to single receives.
                 ReceiveMode::Multishot => state.single_receives_left > 0,
                 _ => state.received.len() > unread_bytes_max(),

@@ -74,6 +74,12 @@ impl Socket {
         }
     }
 
+    /// From now on, receive only when the reader has emptied the queue. Further bytes wait in the
+    /// kernel, where they hold the sender back.
+    pub fn stop_reading_ahead(&self) {
+        self.shared.state.lock().has_stopped_reading_ahead = true;
+    }
+
     /// Ask the ring's thread to run an operation on this socket. `operation` is a variant of
     /// [`RemoteOperation`], such as `RemoteOperation::Send`.
     fn request(&self, operation: fn(Arc<ConnectedSocket>) -> RemoteOperation) {

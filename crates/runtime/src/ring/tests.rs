@@ -118,6 +118,27 @@ fn a_reader_that_does_not_read_stops_the_sender_and_starves_nobody() {
     });
 }
 
+#[test]
+fn without_read_ahead_a_socket_holds_one_receive_and_loses_nothing() {
+    on_ring(|| async {
+        let (mut socket, mut sender) = pair();
+        socket.stop_reading_ahead();
+        let sent = noise(1, 40_000);
+        let (first, rest) = sent.split_at(2);
+        sender.write_all(first).expect("there is room");
+        let mut received = vec![0];
+        socket.read_exact(&mut received).await.expect("it arrives");
+        for part in rest.chunks(1_000) {
+            sender.write_all(part).expect("there is room");
+            sleep(Duration::from_millis(1)).await;
+        }
+        assert_eq!(socket.unread_bytes(), 1);
+        drop(sender);
+        socket.read_to_end(&mut received).await.expect("all of it arrives");
+        assert!(received == sent);
+    });
+}
+
 /// How many receives `work` took.
 async fn cost_of(work: impl Future<Output = ()>) -> super::receive::ReceiveCounts {
     let now = || super::receive::COUNTS.with(std::cell::Cell::get);

@@ -14,6 +14,10 @@
 //!   is the guest              <------- cells ------->    is the host
 //! ```
 //!
+//! The guest's cells keep their order in the unix socket. So the host does not read ahead, and the
+//! guest sizes the socket's buffer by its [budget](crate::shared::budget). Otherwise a slow link
+//! would hold seconds of the guest's downloads, and serve the host only between large pieces.
+//!
 //! The export consumes the TLS state, so the two processes never both encrypt with it. If either
 //! process fails after the exporter has stopped receiving, the link closes. It also closes if the
 //! state does not arrive in time.
@@ -86,6 +90,13 @@ enum HandoverStep {
     AwaitingState(Zeroizing<Vec<u8>>),
 }
 
+impl Forwarding {
+    fn set_guest_socket(&mut self, socket: Socket) {
+        socket.stop_reading_ahead();
+        self.guest_socket = Some(socket);
+    }
+}
+
 impl LinkConnection {
     /// Creates the importer's connection, as the guest, for a link that the exporter offers.
     /// The relay's recorded handshake cells are queued for arti.
@@ -145,7 +156,8 @@ impl LinkConnection {
         let (ours, theirs) = UnixStream::pair()?;
         let socket = self.stream.ring_socket()?;
         let tcp_fd = socket.as_fd().try_clone_to_owned()?;
-        self.forwarding.guest_socket = Some(socket.adopt_beside(ours.into())?);
+        let ours = socket.adopt_beside(ours.into())?;
+        self.forwarding.set_guest_socket(ours);
         self.forwarding.framer = Framer::after_versions();
         self.forwarding.was_fd_shared = true;
         Ok([theirs.into(), tcp_fd])
@@ -308,7 +320,7 @@ impl LinkConnection {
         self.multiplexer.import(state, GUEST, time::cached_now(), &mut self.parties).ok()?;
         let socket = self.stream.ring_socket().ok()?;
         let adopted = socket.adopt_beside(self.forwarding.tcp_fd.take()?).ok()?;
-        self.forwarding.guest_socket = Some(std::mem::replace(socket, adopted));
+        self.forwarding.set_guest_socket(std::mem::replace(socket, adopted));
         self.stream.note_connected();
         self.forwarding.step = HandoverStep::Idle;
         self.forwarding.state_timer = None;
