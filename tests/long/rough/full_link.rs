@@ -99,8 +99,8 @@ fn a_full_service_finishes_pages_says_that_it_is_full_and_blames_no_relay() {
     wait_until("links with room", 60, has_room).expect("the crowd has left");
 }
 
-/// The simulation holds the exact share. Here about 15 pages arrive in each span, and chance
-/// decides a few of them. The first span begins once both links are overloaded.
+/// The simulation holds the exact share. Here about 20 pages arrive in the first span, which
+/// begins once the links are overloaded, and about 15 in the second. Chance decides a few of them.
 #[test]
 fn an_upgrade_in_a_crowd_goes_on_finishing_pages() {
     // The uplink's queue holds less than one packet of the lab's usual size.
