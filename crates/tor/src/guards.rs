@@ -11,6 +11,7 @@
 //! | its link closes | at once | undoes the mark |
 //! | no link opens to send it on | at once | leaves the mark |
 //! | no link opens, because our clock is fast | at once | undoes the mark |
+//! | no link opens, just after an outage | at once | undoes the mark |
 //!
 //! arti sets all these *marks* in one task of its guard manager. Whenever a mark would be wrong,
 //! [`GuardSupervisor`] calls `mark_all_guards_retriable` right after each poll of that task. A lock
@@ -75,6 +76,8 @@ pub(crate) struct GuardSupervisor {
     reachability: watch::Sender<Reachability>,
     /// Set by the probe while our own network may be down. All marks are undone meanwhile.
     is_network_in_doubt: AtomicBool,
+    /// Set by the probe when an outage ends. All marks are undone until this time too.
+    grace_ends_at: RwLock<Option<Instant>>,
     /// While no primary guard is reachable, arti may build only one circuit at a time. That build
     /// holds this lock. The value says since when arti has withheld the guard that the probe found.
     single_build: Mutex<Option<Instant>>,
@@ -101,6 +104,7 @@ impl GuardSupervisor {
             stack,
             reachability: watch::Sender::new(Reachability::Unknown),
             is_network_in_doubt: AtomicBool::new(false),
+            grace_ends_at: RwLock::new(None),
             single_build: Mutex::new(None),
             choice_lock: RwLock::new(()),
         });
@@ -194,7 +198,11 @@ impl GuardSupervisor {
     /// set, if they are wrong.
     fn poll_and_undo_marks<T>(&self, poll: impl FnOnce() -> T) -> T {
         let are_marks_wrong = || {
-            if self.is_network_in_doubt.load(Ordering::Relaxed) || has_clock_failed_handshake() {
+            let is_in_grace = self.grace_ends_at.read().is_some_and(|at| time::cached_now() < at);
+            if self.is_network_in_doubt.load(Ordering::Relaxed)
+                || is_in_grace
+                || has_clock_failed_handshake()
+            {
                 return true;
             }
             let open: Vec<FirstHop> = first_hops(self.stack).collect();

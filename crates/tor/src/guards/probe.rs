@@ -20,7 +20,8 @@
 //!
 //! No failure counts against a guard until a newly opened link proves that our network is up. That
 //! link may lead to a non-primary guard. Before such a guard gets a circuit, all guards that arti
-//! ranks higher are dialled once more.
+//! ranks higher are dialled once more. If it leads to a primary guard, dials from the outage may
+//! still be running, so failures do not count for [`OUTAGE_GRACE`] more.
 
 mod arti_builds;
 
@@ -48,6 +49,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(limits::guards::GUARD_PROB
 /// The minimum time between two rounds; also the wait for one primary guard before the next is
 /// dialled.
 const PROBE_PAUSE: Duration = Duration::from_millis(limits::guards::GUARD_PROBE_PAUSE_MS);
+const OUTAGE_GRACE: Duration = Duration::from_millis(limits::guards::OUTAGE_GRACE_MS);
 
 /// Whether a stack can reach its guards. A probe runs in `Probing`, `Down` and `NonPrimary`.
 pub(super) enum Reachability {
@@ -244,6 +246,8 @@ impl Probe {
             if let Some(since) = self.down_since.take() {
                 let seconds = time::cached_now().saturating_duration_since(since).as_secs();
                 tracing::info!("a guard is reachable again, after {seconds} s");
+                *self.guards.grace_ends_at.write() =
+                    guard.is_primary.then(|| time::cached_now() + OUTAGE_GRACE);
             }
             self.primary_link =
                 if guard.is_primary { Some(link) } else { self.use_non_primary(link, guard).await };

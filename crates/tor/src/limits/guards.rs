@@ -6,6 +6,10 @@
 /// attempt. A request for a circuit also waits this long for the probe, and then fails.
 pub(crate) const GUARD_PROBE_MS_MAX: u64 = 5_000;
 
+/// For this long after an outage, a failure counts against no guard: its dial may have begun in the
+/// outage. That is twice the time for which arti waits for one connection.
+pub(crate) const OUTAGE_GRACE_MS: u64 = 2 * GUARD_PROBE_MS_MAX;
+
 /// Time between two rounds of a probe, and so the longest delay in noticing that the network is
 /// back. Also the wait for a silent primary guard before the next one is dialled in parallel.
 pub(crate) const GUARD_PROBE_PAUSE_MS: u64 = 2_000;
