@@ -243,7 +243,7 @@ impl LinkStream {
         }
     }
 
-    /// Returns the bytes that the kernel has taken and not sent yet; for the unix socket of a guest,
+    /// Returns the bytes that the kernel has taken and not sent yet; for a guest's unix socket,
     /// those that the host has not read. Takes a system call.
     pub(crate) fn kernel_unsent_bytes(&self, is_guest: bool) -> usize {
         let read_count = if is_guest { undelivered_bytes } else { unsent_bytes };
