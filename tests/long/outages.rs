@@ -30,8 +30,8 @@ fn a_client_is_served_within_ten_seconds_after_an_outage() {
     assert_eq!(service.status()["network"]["guards_last_day"], 2, "{}", service.log());
 }
 
-/// One guard stays blocked for a moment longer than the others, so a connection to it is certain to
-/// begin in the outage and to fail after it.
+/// One guard stays blocked for a moment longer than the others, so a connection to it can begin in
+/// the outage and fail after it. Without the probe's grace, about one run in three adds a guard.
 #[test]
 fn a_connection_that_fails_after_an_outage_adds_no_guard() {
     let options = LabOptions { size: Size::Full, quiet: true, ..LabOptions::default() };
