@@ -30,6 +30,9 @@ pub(super) struct LinkTask {
     is_pipe_full: bool,
     /// Whether arti was the last to send. If so, a waiting port sends before arti does again.
     arti_sent_last: bool,
+    /// The guest sends again when the link has sent this many bytes, or when no port waits. So the
+    /// ports get as many bytes as the guest, whose pieces are larger than their batches.
+    guest_turn_at_bytes: u64,
     /// The timer for the next padding check.
     padding_timer: Option<Sleep>,
     /// The timer for the next keepalive check.
@@ -69,6 +72,7 @@ impl LinkTask {
             link,
             is_pipe_full: false,
             arti_sent_last: false,
+            guest_turn_at_bytes: 0,
             padding_timer: None,
             keepalive_timer: None,
             destroy_timer: None,
@@ -134,7 +138,7 @@ impl LinkTask {
         for _ in 0..limits::IO_CALLS_PER_POLL_MAX {
             let has_room = connection.stream.poll_room(cx)?.is_ready();
             self.was_socket_full |= !has_room;
-            let has_guest_sent = has_room && connection.poll_guest(cx)?.is_ready();
+            let has_guest_sent = has_room && self.send_for_guest(connection, cx)?;
             // arti and the ports must wait while the TLS state is being handed over.
             let may_send = has_room && !connection.is_handing_over();
             if self.link.pipe_changed.load(Ordering::SeqCst) {
@@ -162,6 +166,10 @@ impl LinkTask {
             }
             connection.parties.engines.return_credit(port);
             self.arti_sent_last = false;
+            // Let the engine use its credit before the guest sends again.
+            if connection.sent_bytes < self.guest_turn_at_bytes && self.link.messages.is_empty() {
+                break;
+            }
         }
         cx.waker().wake_by_ref();
         Poll::Pending
@@ -243,6 +251,23 @@ impl LinkTask {
             let is_active = has_carried || reading.has_waiting_bytes();
             is_active.then(|| now + Duration::from_millis(limits::SAMPLE_MS))
         });
+    }
+
+    /// Sends the guest's next cells, if it is the guest's turn. Returns whether there were any.
+    fn send_for_guest(
+        &mut self,
+        connection: &mut LinkConnection,
+        cx: &mut Context<'_>,
+    ) -> io::Result<bool> {
+        let sent_before = connection.sent_bytes;
+        let is_ports_turn = sent_before < self.guest_turn_at_bytes
+            && !self.link.messages.is_empty()
+            && !connection.is_handing_over();
+        if is_ports_turn || connection.poll_guest(cx)?.is_pending() {
+            return Ok(false);
+        }
+        self.guest_turn_at_bytes = connection.sent_bytes + (connection.sent_bytes - sent_before);
+        Ok(true)
     }
 
     /// Sends the bytes that arti has written. Returns whether there were any.
