@@ -2,20 +2,26 @@
 
 use std::time::Duration;
 
-use rustbalance_lab::{Lab, LabOptions, Latency, Size, wait_until};
+use rustbalance_lab::{Client, Far, Lab, LabOptions, Latency, Size, wait_until};
 use support::recovery::{outage, served_again};
 use support::rough::last_for;
 use support::service::{Service, Spec};
 
-/// With the default vanguards, 75 ms from the relays. The outages end at different moments of a
-/// probe's round, and introduction points wait 16 s or more between two attempts by then.
-#[test]
-fn a_client_is_served_within_ten_seconds_after_an_outage() {
+/// Starts a service with the default vanguards, 75 ms from the relays, and a client beside those.
+fn start() -> (Lab, Lab, Far, Service, Client) {
     let options = LabOptions { size: Size::Full, quiet: true, ..LabOptions::default() };
     let near = Lab::start(options).expect("a lab starts");
     let (lab, far) = near.far(Latency::ms(75, 0)).expect("root can make a namespace");
     let service = Service::start(&lab, &Spec::default());
     let client = near.client("outages").expect("a client starts");
+    (near, lab, far, service, client)
+}
+
+/// The outages end at different moments of a probe's round, and introduction points wait 16 s or
+/// more between two attempts by then.
+#[test]
+fn a_client_is_served_within_ten_seconds_after_an_outage() {
+    let (_near, lab, far, service, client) = start();
     for hangs in [false, true] {
         if hangs {
             far.hang_when_blocked();
@@ -30,19 +36,11 @@ fn a_client_is_served_within_ten_seconds_after_an_outage() {
     assert_eq!(service.status()["network"]["guards_last_day"], 2, "{}", service.log());
 }
 
-/// One guard stays blocked for a moment longer than the others, so a connection to it can begin in
-/// the outage and fail after it. Without the probe's grace, about one run in three adds a guard.
+/// The outage lasts from the third to the sixth second, too short to fail a round of the probe. One
+/// guard's path fails earlier and returns later, so arti gives it up after the probe has ended.
 #[test]
 fn a_connection_that_fails_after_an_outage_adds_no_guard() {
-    let options = LabOptions { size: Size::Full, quiet: true, ..LabOptions::default() };
-    let near = Lab::start(options).expect("a lab starts");
-    let (lab, far) = near.far(Latency::ms(75, 0)).expect("root can make a namespace");
-    let service = Service::start(&lab, &Spec::default());
-    let client = near.client("outages").expect("a client starts");
-    let wait_for = |line: &str| {
-        wait_until(line, 60, || service.log().contains(line).then_some(()))
-            .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
-    };
+    let (_near, lab, far, service, client) = start();
     // Of all relays that have lost their links, the service dials a guard first.
     let links = far.reached().len();
     lab.relays().iter().for_each(|relay| far.reset(&relay.nickname));
@@ -50,17 +48,18 @@ fn a_connection_that_fails_after_an_outage_adds_no_guard() {
     let guard = guard.expect("the service connects again");
     served_again(&client, &service, 120);
 
+    let others = || lab.relays().iter().map(|relay| &relay.nickname).filter(|name| **name != guard);
     far.hang_when_blocked();
-    lab.relays().iter().for_each(|relay| far.block(&relay.nickname));
-    wait_for("no guard is reachable");
-    far.unblock_all();
     far.block(&guard);
-    wait_for("a guard is reachable again");
-    last_for(2);
-    far.unblock_all();
+    last_for(3);
+    others().for_each(|relay| far.block(relay));
+    last_for(3);
+    others().for_each(|relay| far.unblock(relay));
+    last_for(5);
+    far.unblock(&guard);
     for _ in 0..3 {
-        last_for(5);
         served_again(&client, &service, 120);
+        last_for(5);
     }
     assert_eq!(service.status()["network"]["guards_last_day"], 2, "{}", service.log());
 }

@@ -192,6 +192,11 @@ impl Far {
         }
     }
 
+    /// Let the services reach a relay again.
+    pub fn unblock(&self, nickname: &str) {
+        lock(&self.links).blocked.remove(nickname);
+    }
+
     /// Let the services reach all relays again.
     pub fn unblock_all(&self) {
         lock(&self.links).blocked.clear();

@@ -20,8 +20,8 @@
 //!
 //! No failure counts against a guard until a newly opened link proves that our network is up. That
 //! link may lead to a non-primary guard. Before such a guard gets a circuit, all guards that arti
-//! ranks higher are dialled once more. If it leads to a primary guard, dials from the outage may
-//! still be running, so failures do not count for [`OUTAGE_GRACE`] more.
+//! ranks higher are dialled once more. If the probe has had to wait for a primary guard, dials from
+//! an outage may still be running, so failures do not count for [`OUTAGE_GRACE`] more.
 
 mod arti_builds;
 
@@ -232,6 +232,7 @@ impl Probe {
     async fn run(mut self) {
         // The non-primary guards that earlier rounds have dialled.
         let mut others_tried = RelayIdSet::new();
+        let started = time::cached_now();
         while self.primary_link.is_none() && self.guards.netdir(Timeliness::Timely).is_some() {
             let begun = time::cached_now();
             let Some((link, guard)) = self.run_round(&mut others_tried).await else {
@@ -246,6 +247,9 @@ impl Probe {
             if let Some(since) = self.down_since.take() {
                 let seconds = time::cached_now().saturating_duration_since(since).as_secs();
                 tracing::info!("a guard is reachable again, after {seconds} s");
+            }
+            // A round has failed, or a guard has not answered.
+            if time::cached_now() >= started + PROBE_PAUSE {
                 *self.guards.grace_ends_at.write() =
                     guard.is_primary.then(|| time::cached_now() + OUTAGE_GRACE);
             }
