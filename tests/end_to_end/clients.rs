@@ -96,8 +96,7 @@ fn remove_in_a_failed_upgrade(service: &Service, name: &str) {
     drop(socket);
     wait_until("the old process follows the book", 30, || (removals() > before).then_some(()))
         .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
-    let continues = || service.log().contains("this process continues").then_some(());
-    wait_until("the old process goes on", 30, continues).expect("the directory is free");
+    service.wait_for_log("this process continues", 30);
 }
 
 /// The removal comes after a reload, so the client's circuit belongs to a generation that was
@@ -161,8 +160,7 @@ fn a_removed_client_is_shut_out_with_the_descriptor_that_it_holds() {
     let wrong = state_dir(&service).with_file_name("clients").join("wrong.auth");
     std::fs::write(&wrong, "no key").expect("there is room");
     service.signal(Signal::SIGHUP);
-    wait_until("it is named", 30, || service.log().contains("wrong.auth").then_some(()))
-        .expect("it is");
+    service.wait_for_log("wrong.auth", 30);
     assert_eq!(status()["clients"]["count"], 1);
 
     std::fs::remove_file(wrong).expect("the test has written it");

@@ -110,8 +110,7 @@ fn closecircuit_closes_one_circuit_and_the_port_passes_to_a_new_process_with_its
 
     let new = std::thread::scope(|scope| {
         let upgrade = scope.spawn(|| take_over(lab, &service));
-        let has_begun = || service.log().contains("a new process starts").then_some(());
-        wait_until("the upgrade begins", 60, has_begun).expect("the new process runs");
+        service.wait_for_log("a new process starts", 60);
         waiting.send("ADD_ONION NEW:BEST Port=80\r\nGETINFO process/pid\r\n");
         drop(leaving);
         upgrade.join().expect("the upgrade succeeds")

@@ -118,8 +118,7 @@ fn a_core_that_dies_is_started_again() {
     wait_until("points of both", 30, || (instance()["intro_points"] == 3).then_some(()))
         .expect("the points come up");
     // The panic's own text, before anything is cleaned up.
-    let dies = || service.log().contains("a fault that a test has asked for").then_some(());
-    wait_until("the fault", 30, dies).unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
+    service.wait_for_log("a fault that a test has asked for", 30);
     let died = clock::now();
     // Changes are collected for a second, so these still name its points; newer ones do not.
     let named = service.service_status()["descriptors"].clone();

@@ -145,10 +145,7 @@ fn the_real_binary_serves_drains_and_upgrades_under_the_filters_of_the_unit() {
         assert_eq!(service.status()["io"], io.to_string());
     }
     service.signal(Signal::SIGHUP);
-    wait_until("it has read its configuration", 30, || {
-        service.log().contains("as the configuration says now").then_some(())
-    })
-    .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
+    service.wait_for_log("as the configuration says now", 30);
     upgrade(lab, &service).unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
     client.fetch_fresh(&service.onion, 80, "/").expect("the descriptor is still good");
     let last = serving(&service).expect("it answers");

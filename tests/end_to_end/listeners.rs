@@ -122,10 +122,7 @@ fn listeners_come_and_go_with_a_reload_and_an_open_stream_goes_on() {
     let with_more = Spec { turbo_lines: more.to_owned(), ..spec(taken.1) };
     service.configure(lab, &with_more);
     service.signal(Signal::SIGHUP);
-    wait_until("it is said", 30, || {
-        service.log().contains(&format!("cannot listen on {}", taken.1)).then_some(())
-    })
-    .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
+    service.wait_for_log(&format!("cannot listen on {}", taken.1), 30);
     ask(&mut connect(second).expect("it still listens"));
     assert_eq!(service.status()["services"].as_array().map(Vec::len), Some(1));
     assert!(!crate::service::state_dir(&service).join("more.key").exists());

@@ -61,15 +61,11 @@ fn a_node_with_credentials_alone_is_found_by_both_clients() {
     let cut_off = std::fs::read(&derived).expect("it is ours");
     std::fs::write(&file, &cut_off[..cut_off.len() / 2]).expect("it is ours");
     service.signal(Signal::SIGHUP);
-    wait_until("it is refused", 10, || service.log().contains("is cut off").then_some(()))
-        .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
+    service.wait_for_log("is cut off", 10);
     let stranger = Master::new(lab);
     put(&stranger.derive("main.periods", MANY, clock::wall()), &file);
     service.signal(Signal::SIGHUP);
-    wait_until("it is refused", 10, || {
-        service.log().contains("another onion address").then_some(())
-    })
-    .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
+    service.wait_for_log("another onion address", 10);
     assert_eq!(service.service_status()["onion"], service.onion);
 
     // New ones are published at once.

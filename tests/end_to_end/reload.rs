@@ -91,10 +91,7 @@ fn services_come_change_and_go_without_a_gap_for_the_others() {
         service.configure(lab, &spec("intro_points_per_instance = 2", false, &echo));
         service.signal(Signal::SIGHUP);
         wait(&service, "one service is left", |status| status["services"][1].is_null());
-        wait_until("the second one has ended", 30, || {
-            service.log().contains("the service has ended").then_some(())
-        })
-        .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
+        service.wait_for_log("the service has ended", 30);
         let impatient = client.clone().with_timeout(Duration::from_secs(10));
         impatient.fetch_fresh(&onion, 80, "/").expect_err("nobody serves it any more");
     });
@@ -112,8 +109,7 @@ fn a_key_that_is_gone_changes_nothing() {
     let key = crate::service::state_dir(&service).join("main.key");
     std::fs::remove_file(&key).expect("it is there");
     service.signal(Signal::SIGHUP);
-    wait_until("it is refused", 10, || service.log().contains("its key file").then_some(()))
-        .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
+    service.wait_for_log("its key file", 10);
     assert!(!key.exists(), "no other key was made");
     assert_eq!(service.service_status()["onion"], service.onion);
     client.fetch_fresh(&service.onion, 80, "/").expect("it is served on");
@@ -130,8 +126,7 @@ fn more_standbys_than_the_machine_has_instances_change_nothing() {
     std::fs::write(&file, text + "\n[hydra]\nstandby = 1\n").expect("it can be written");
     service.signal(Signal::SIGHUP);
     let refusal = "1 of the 1 instances of this machine would stand by";
-    wait_until("it is refused", 10, || service.log().contains(refusal).then_some(()))
-        .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
+    service.wait_for_log(refusal, 10);
     assert_eq!(service.service_status()["instances"].as_array().map(Vec::len), Some(2));
     client.fetch_fresh(&service.onion, 80, "/").expect("it is served on");
 }

@@ -166,10 +166,7 @@ fn a_sealed_key_is_locked_opened_and_handed_over() {
     assert_eq!(vault(&service, None, &["lock"]).0, 0);
     let running = serving(&service).expect("it answers");
     kill(process(running), Signal::SIGUSR2).expect("it runs");
-    wait_until("the new process refuses", 20, || {
-        service.log().contains("keys of the running process are locked").then_some(())
-    })
-    .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
+    service.wait_for_log("keys of the running process are locked", 20);
     fetch().expect("the old one serves on");
     assert_eq!(serving(&service), Some(running));
     assert!(!service.log().contains(PASSPHRASE));

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use nix::sys::signal::Signal;
-use rustbalance_lab::{Relay, skipped_in_part, wait_until};
+use rustbalance_lab::{Relay, skipped_in_part};
 
 use crate::service::{Service, Spec, state_dir};
 use crate::spellings::gives_away;
@@ -33,10 +33,7 @@ fn the_key_is_in_its_file_and_nowhere_else() {
     let mut service = Service::start(lab, &Spec { turbo_lines: log, ..Spec::default() });
     client.fetch_fresh(&service.onion, 80, "/").expect("it serves");
     service.signal(Signal::SIGHUP);
-    wait_until("it has read its configuration", 30, || {
-        service.log().contains("as the configuration says now").then_some(())
-    })
-    .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
+    service.wait_for_log("as the configuration says now", 30);
     let state = state_dir(&service);
     let key_file = state.join("main.key");
     let key = std::fs::read(&key_file).expect("it was made at the first start");

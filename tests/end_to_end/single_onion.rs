@@ -19,8 +19,7 @@ fn clients_are_served_without_a_guard_once_the_address_is_confirmed() {
     assert_eq!(service.status()["single_onion"], false);
     service.configure(lab, &spec(SINGLE.to_owned()));
     service.signal(Signal::SIGHUP);
-    let refused = || service.log().contains("[single_onion] cannot change").then_some(());
-    wait_until("a reload refuses the mode", 30, refused).expect("it does");
+    service.wait_for_log("[single_onion] cannot change", 30);
     service.signal(Signal::SIGTERM);
     service.wait(90);
     for command in ["check", "run"] {

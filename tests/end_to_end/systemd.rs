@@ -97,8 +97,7 @@ fn a_core_that_hangs_starves_the_watchdog() {
     let manager = Manager::new();
     let service = manager.start("core-hung:1:5");
     assert!(manager.wait_for("WATCHDOG=1", 1, 20), "every core runs at first");
-    wait_until("the core hangs", 30, || service.log().contains("not alive").then_some(()))
-        .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
+    service.wait_for_log("not alive", 30);
     assert!(service.log().contains("data-1"), "{}", service.log());
     assert!(!manager.wait_for_another("WATCHDOG=1", 4), "a core hangs");
 }

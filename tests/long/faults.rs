@@ -168,10 +168,7 @@ fn clock_from(file: &Path) -> [(&str, &str); 5] {
 
 /// Wait for the warning of a slow clock, which stops nothing.
 fn warned_and_ready(service: &Service, word: &str) {
-    wait_until("a warning", 60, || {
-        service.log().contains(&format!("s {word}; set it")).then_some(())
-    })
-    .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
+    service.wait_for_log(&format!("s {word}; set it"), 60);
     let main = service.service_status();
     assert_eq!(main["state"], "ready", "{main:#}");
 }
@@ -221,10 +218,7 @@ fn with_a_full_disk_the_next_time_period_is_published_as_well() {
     };
     let filling = disk.fill();
     // Consensuses are valid for a minute here, and a period has 8.
-    wait_until("the last consensus has run out", 300, || {
-        service.log().contains("kept in memory").then_some(())
-    })
-    .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
+    service.wait_for_log("kept in memory", 300);
     let before = wait_until("every HSDir has a descriptor", 120, newest).expect("it is served");
     wait_until("the next period's descriptor", 600, || {
         newest().is_some_and(|period| period > before).then_some(())

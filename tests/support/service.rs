@@ -188,6 +188,14 @@ impl Service {
         self.log.text()
     }
 
+    /// Wait until its log has `text`, for `seconds` at most.
+    #[track_caller]
+    pub fn wait_for_log(&self, text: &str, seconds: u64) {
+        if let Err(error) = wait_until(text, seconds, || self.log().contains(text).then_some(())) {
+            panic!("{error}\n{}", self.log());
+        }
+    }
+
     /// Write its configuration again.
     pub fn configure(&self, lab: &Lab, spec: &Spec) {
         let dir = self.dir.as_ref().expect("its files are there").path();

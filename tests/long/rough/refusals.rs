@@ -82,8 +82,7 @@ fn a_new_process_that_gets_no_circuit_ends_with_the_reason_and_the_old_one_serve
     let begun = clock::now();
     site.service.signal(Signal::SIGUSR2);
     for line in ["this process continues", "no introduction point within 20 s: the guards refuse"] {
-        wait_until(line, 60, || site.service.log().contains(line).then_some(()))
-            .unwrap_or_else(|error| panic!("{error}\n{}", site.service.log()));
+        site.service.wait_for_log(line, 60);
     }
     println!("the upgrade has failed after {:.1?}", clock::since(begun));
     guards.iter().for_each(|guard| guard.refuse(0));
