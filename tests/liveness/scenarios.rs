@@ -113,6 +113,16 @@ fn a_change_is_published_although_the_publishers_disk_fails() {
     });
 }
 
+/// The next process of a private service gives up the points that were down.
+#[test]
+fn the_points_of_a_node_that_is_upgraded_as_it_loses_tor_are_closed() {
+    scenario(Setup { is_private: true, ..Setup::lan(3, "") }, |run| {
+        run.inject(0, Fault::Tor);
+        run.upgrade(0);
+        await_served(run, &BTreeSet::from([1, 2]), Bound::MAJORITY_ON_WAN_OR_WITHOUT_TOR);
+    });
+}
+
 #[test]
 fn two_survivors_of_four_drop_the_dead_points_once_they_are_a_cluster() {
     scenario(Setup { has_checks: false, ..Setup::lan(4, "") }, |run| {

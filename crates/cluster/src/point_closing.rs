@@ -106,6 +106,9 @@ struct OwnerRecord {
     points: Vec<SharedPoint>,
     /// When the owner ceased to share some of `points`. Their relays may not know of their end.
     withdrawn_at: BTreeMap<u32, Instant>,
+    /// The points that the owner had when it left the cluster. They count as withdrawn once its
+    /// next process shares points, since that process may have given them up without reaching Tor.
+    left_behind: Vec<SharedPoint>,
     /// The points that were closed within [`REPEAT`], in any absence.
     closed_at: BTreeMap<u32, Instant>,
     absence: Option<Absence>,
@@ -152,7 +155,9 @@ impl PointClosing {
                 || owner.remaining().next().is_some()
         });
         for (machine, owner) in &mut self.owners {
-            owner.points.retain(|point| is_open && now < point.expires);
+            for points in [&mut owner.points, &mut owner.left_behind] {
+                points.retain(|point| is_open && now < point.expires);
+            }
             owner.closed_at.retain(|_, closed_at| now < *closed_at + REPEAT);
             owner.follow_presence(*machine, view, now);
             owner.forget_withdrawn(now);
@@ -250,6 +255,7 @@ impl OwnerRecord {
             offline_since: None,
             points: Vec::new(),
             withdrawn_at: BTreeMap::new(),
+            left_behind: Vec::new(),
             closed_at: BTreeMap::new(),
             absence: None,
         }
@@ -257,7 +263,8 @@ impl OwnerRecord {
 
     fn set_points(&mut self, mut points: Vec<SharedPoint>, now: Instant) {
         let shared = BTreeSet::from_iter(points.iter().map(|point| point.id));
-        points.extend(self.points.drain(..).filter(|point| !shared.contains(&point.id)));
+        let earlier = self.points.drain(..).chain(self.left_behind.drain(..));
+        points.extend(earlier.filter(|point| !shared.contains(&point.id)));
         points.truncate(limits::SHARED_POINTS_PER_SERVICE_MAX);
         let withdrawn = points.iter().map(|point| point.id).filter(|id| !shared.contains(id));
         let since = |id| (id, self.withdrawn_at.get(&id).copied().unwrap_or(now));
@@ -284,7 +291,7 @@ impl OwnerRecord {
         // An owner that leaves while it still answers hands its points over, or closes them itself.
         // Closing them too would lose the clients who come while this member holds a point.
         if has_left && silence < POINTS_SILENCE {
-            self.points.clear();
+            self.left_behind.append(&mut self.points);
         }
         let is_offline = peer.is_some_and(|peer| peer.is_offline);
         self.offline_since = is_offline.then(|| self.offline_since.unwrap_or(now));

@@ -169,6 +169,20 @@ fn an_owner_that_announces_an_upgrade_or_leaves_keeps_its_points_unless_it_dies_
 }
 
 #[test]
+fn the_points_that_an_owners_next_process_gives_up_are_closed_only_if_it_has_no_tor() {
+    for (is_owner_offline, closed) in [(false, 0), (true, 3)] {
+        let mut survivors = Survivors { is_owner_member: false, ..Survivors::new(2) };
+        assert_eq!(survivors.run(20), [0, 0]);
+        survivors = Survivors { is_owner_member: true, is_owner_offline, ..survivors };
+        for survivor in &mut survivors.all {
+            survivor.hears_owner = true;
+            survivor.closing.set_points(OWNER, Vec::new(), survivors.now);
+        }
+        assert_eq!(survivors.run(60), [closed, 0]);
+    }
+}
+
+#[test]
 fn a_dead_owner_that_is_evicted_early_loses_its_points_and_is_then_forgotten() {
     let mut survivors = Survivors::new(2);
     survivors.run(5);
