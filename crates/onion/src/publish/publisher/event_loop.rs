@@ -34,7 +34,6 @@ use crate::publish::fence::{Fence, PartitionRole};
 use crate::publish::hsdir::{self, Held, UploadError};
 use crate::publish::notice::{DescriptorNotice, UploadNotice, UploadObserver, UploadStep};
 use crate::service::Service;
-use crate::service::permit::Reason;
 
 /// The longest that the loop sleeps. Changes of the clock and of the links to relays cause no
 /// event, so they have to be polled.
@@ -185,7 +184,6 @@ impl Network {
                 let is_wanted = || {
                     let partition = self.fence.as_ref().and_then(|fence| fence.partition());
                     partition.is_some_and(|side| side.role != PartitionRole::Watcher)
-                        || self.service.permit.is_withheld(Reason::Alone)
                 };
                 let result = Box::pin(take_over::run(self.tor.points(), &request, is_wanted)).await;
                 ProbeResult::Visits { number, result }

@@ -333,15 +333,10 @@ impl Publisher {
     /// Returns this machine's situation, unless it has nothing to probe for.
     fn partition(&self) -> Option<Partition> {
         let permit = &self.service.permit;
-        // A program's own fence says only through the permit that the machine is alone.
-        let role = PartitionRole::Prober;
-        let alone = Partition { role, ability: SideAbility::Able, is_silent: false, port: None };
-        let partition = self.fence.as_ref().and_then(|fence| fence.partition());
-        let partition =
-            partition.filter(|side| side.role != PartitionRole::Watcher || side.can_serve());
         let has_successor =
             permit.is_withheld(Reason::HandedOver) || permit.is_withheld(Reason::Replaced);
-        partition.or(permit.is_withheld(Reason::Alone).then_some(alone)).filter(|_| !has_successor)
+        let partition = self.fence.as_ref()?.partition().filter(|_| !has_successor);
+        partition.filter(|side| side.role != PartitionRole::Watcher || side.can_serve())
     }
 
     /// Whether clients can still come to this machine, although its side cannot serve them.
@@ -356,7 +351,8 @@ impl Publisher {
     }
 
     /// Follows the round that a probe has called for, and returns whether it still goes on. The
-    /// permit ends once the round is uploaded, or has taken too long.
+    /// permit ends once the round is uploaded or has taken too long, or when this machine no longer
+    /// acts for its side. Otherwise it would publish without a probe when it is next cut off.
     fn poll_probe_round(&mut self, now: Instant) -> bool {
         let is_overdue = self.partition_probe.next_due().is_some_and(|at| at <= now);
         let Some(mut round) = self.partition_probe.publishing.take() else { return false };
@@ -364,7 +360,9 @@ impl Publisher {
             round.closes_points = false;
             self.fence.iter().for_each(|fence| fence.close_absent_points());
         }
-        if is_overdue || self.have_rounds(round.since, Round::is_done) {
+        let role = self.partition().map(|side| side.role);
+        let acts_for_side = matches!(role, Some(PartitionRole::Prober | PartitionRole::Publisher));
+        if is_overdue || !acts_for_side || self.have_rounds(round.since, Round::is_done) {
             self.service.permit.set_unpublished(false);
             // The uploads may have failed.
             self.partition_probe.has_new_change = true;

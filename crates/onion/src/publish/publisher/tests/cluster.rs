@@ -174,6 +174,20 @@ fn a_node_that_is_cut_off_visits_at_most_168_times_a_day_and_one_point_while_it_
 }
 
 #[test]
+fn a_node_that_rejoins_in_the_middle_of_a_take_over_needs_a_new_probe_for_the_next_one() {
+    let mut world = one_cut_off();
+    world.apart.as_mut().expect("a node is cut off").verdict = VisitVerdict::Dead;
+    let service = Arc::clone(&world.processes.values().next().expect("three run").service);
+    let deadline = world.at + MINUTE * 3;
+    while !service.permit.is_unpublished() {
+        assert!(world.at < deadline, "the node does not take over");
+        world.pass(SECOND / 10);
+    }
+    world.find_each_other();
+    assert!(!service.permit.is_unpublished());
+}
+
+#[test]
 fn no_hsdir_decides_when_a_node_visits_by_the_time_of_its_answer_or_by_giving_none() {
     let mut world = one_cut_off();
     world.pass(MINUTE * 10);
