@@ -36,10 +36,9 @@ fn a_client_is_served_within_ten_seconds_after_an_outage() {
     assert_eq!(service.status()["network"]["guards_last_day"], 2, "{}", service.log());
 }
 
-/// The outage lasts from the third to the sixth second, too short to fail a round of the probe. One
-/// guard's path fails earlier and returns later, so arti gives it up after the probe has ended.
-#[test]
-fn a_connection_that_fails_after_an_outage_adds_no_guard() {
+/// Lets `fail` block and unblock relays, and demands that the service keeps its two guards. `fail`
+/// gets one guard and all other relays. A connection to a blocked relay hangs.
+fn demand_same_guards(fail: impl FnOnce(&Far, &Service, &str, &[&str])) {
     let (_near, lab, far, service, client) = start();
     // Of all relays that have lost their links, the service dials a guard first.
     let links = far.reached().len();
@@ -48,18 +47,41 @@ fn a_connection_that_fails_after_an_outage_adds_no_guard() {
     let guard = guard.expect("the service connects again");
     served_again(&client, &service, 120);
 
-    let others = || lab.relays().iter().map(|relay| &relay.nickname).filter(|name| **name != guard);
+    let relays = lab.relays().iter().map(|relay| relay.nickname.as_str());
     far.hang_when_blocked();
-    far.block(&guard);
-    last_for(3);
-    others().for_each(|relay| far.block(relay));
-    last_for(3);
-    others().for_each(|relay| far.unblock(relay));
-    last_for(5);
-    far.unblock(&guard);
+    fail(&far, &service, &guard, &Vec::from_iter(relays.filter(|name| *name != guard)));
+    far.unblock_all();
     for _ in 0..3 {
         served_again(&client, &service, 120);
         last_for(5);
     }
     assert_eq!(service.status()["network"]["guards_last_day"], 2, "{}", service.log());
+}
+
+/// A round of the probe fails. One guard's path returns after the others', so a connection to it
+/// can begin in the outage and fail after it.
+#[test]
+fn a_connection_that_fails_after_a_long_outage_adds_no_guard() {
+    demand_same_guards(|far, service, guard, others| {
+        far.block(guard);
+        others.iter().for_each(|relay| far.block(relay));
+        service.wait_for_log("no guard is reachable", 60);
+        others.iter().for_each(|relay| far.unblock(relay));
+        service.wait_for_log("a guard is reachable again", 60);
+        last_for(2);
+    });
+}
+
+/// The outage lasts from the third to the sixth second, too short to fail a round of the probe. One
+/// guard's path fails earlier and returns later, so arti gives it up after the probe has ended.
+#[test]
+fn a_connection_that_fails_after_a_short_outage_adds_no_guard() {
+    demand_same_guards(|far, _, guard, others| {
+        far.block(guard);
+        last_for(3);
+        others.iter().for_each(|relay| far.block(relay));
+        last_for(3);
+        others.iter().for_each(|relay| far.unblock(relay));
+        last_for(5);
+    });
 }

@@ -56,9 +56,8 @@ fn the_circuits_of_an_upgrade_go_to_clients_that_still_wait() {
     service.configure(&lab, &upgrading::with_other_links(&spec));
     let new = upgrading::take_over(&lab, &service);
     // Until it drains, the old process keeps the larger part of the guards' allowance.
-    let logged = |text| wait_until(text, 90, || service.log().contains(text).then_some(()));
     service.signal(Signal::SIGTERM);
-    logged("the old process takes no new clients").expect("it was told to drain");
+    service.wait_for_log("the old process takes no new clients", 90);
     let client = |name| lab.client_with(name, IMPATIENT).expect("a client starts");
     let clients = ["a", "b", "c"].map(client).map(|one| one.with_timeout(Duration::from_secs(30)));
     let (served, begun) = (AtomicU64::new(0), clock::now());
