@@ -48,8 +48,7 @@ fn of_backend(
 ) -> Option<&'static str> {
     let machine = &world.machines[rendezvous.machine];
     let hangs = machine.backend_fault()? == Fault::BackendHangs;
-    let is_cut_off = |machine| is_apart(world, claim, machine);
-    if hangs && !claim.is_majority && with_its_leader(world, rendezvous.machine).any(is_cut_off) {
+    if hangs && !claim.is_majority && is_apart(world, claim, rendezvous.machine) {
         return Some("a visit cannot tell that another side's backends hang");
     }
     if world.has_checks {
@@ -63,16 +62,6 @@ fn of_backend(
         pair[0] + TRIAL_GAP < pair[1] && (pair[1]..pair[1] + TRIAL).contains(&rendezvous.at)
     });
     (hangs && is_trial).then_some("without checks, visitors try a backend that hangs")
-}
-
-/// Returns `machine` and the leader of its cluster. A node is cut off from a cluster whose leader
-/// it cannot reach, even if it reaches other members.
-fn with_its_leader(world: &World, machine: usize) -> impl Iterator<Item = usize> {
-    let cluster = world.machines[machine].node().map(|node| node.member().cluster_id());
-    let leads = |other: &Machine| {
-        other.node().is_some_and(|node| node.leads() && Some(node.member().cluster_id()) == cluster)
-    };
-    world.machines.iter().position(leads).into_iter().chain([machine])
 }
 
 /// Whether a flooded `owner` has been listed for too long beside a majority that it reaches.

@@ -2,7 +2,6 @@
 
 use std::fmt::Debug;
 use std::rc::Rc;
-use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -21,9 +20,6 @@ const STOP_SECONDS_MAX: u64 = 45;
 const START_SECONDS_MAX: u64 = 65;
 /// The operator asks for this long whether a node may stop.
 const PATIENCE_SECONDS: u64 = 60;
-/// A node that is evicted this soon after its death is taken to close its own points
-/// (`docs/reference/dead-nodes.md`).
-const TAKEN_FOR_ALIVE: Duration = Duration::from_secs(3);
 
 /// Runs `work` on the process of `machine`, with that machine's clocks.
 fn on<T>(machine: usize, work: impl FnOnce(&Process) -> T) -> T {
@@ -90,15 +86,8 @@ impl Run {
     pub(crate) fn evict(&mut self, machine: usize, issuer: usize) -> bool {
         world::with(|world| {
             orders::excuse(world, machine);
-            let evicted = &mut world.machines[machine];
-            let has_just_failed = |fault| {
-                evicted.faults.get(&fault).is_some_and(|at| world::now() < *at + TAKEN_FOR_ALIVE)
-            };
-            if evicted.is_running()
-                || has_just_failed(Fault::Power)
-                || has_just_failed(Fault::Freeze)
-            {
-                evicted.left_at = world::now();
+            if world.machines[machine].is_running() {
+                world.machines[machine].left_at = world::now();
             }
         });
         let node = format!("node-{machine}");
