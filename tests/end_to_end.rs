@@ -77,6 +77,8 @@ mod machine;
 #[cfg(feature = "pow")]
 #[path = "end_to_end/marks.rs"]
 mod marks;
+#[path = "end_to_end/observer.rs"]
+mod observer;
 #[path = "end_to_end/offline.rs"]
 mod offline;
 #[path = "end_to_end/old_process.rs"]

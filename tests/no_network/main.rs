@@ -3,6 +3,7 @@
 mod added;
 mod bad_input;
 mod bans;
+mod client_hello;
 mod clients;
 mod cluster_setup;
 mod commands;

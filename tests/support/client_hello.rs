@@ -1,60 +1,113 @@
-//! Records the ClientHello that a process sends to a relay.
+//! Records the ClientHello that a process sends to a relay, for a comparison with another's.
 
-use std::io::Read as _;
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
 
 use rustbalance_lab::wait_until;
 
+use crate::observer::read_record;
 use crate::program::NO_NETWORK;
 
 const SERVER_NAME: &[u8] = &[0, 0];
+const PADDING: &[u8] = &[0, 21];
 const KEY_SHARE: &[u8] = &[0, 51];
 
-/// Calls `start` with `[arti]` tables whose only relay is a socket of this function. Returns the
-/// fields of the first ClientHello without their random bytes. rustls shuffles the extensions, so
-/// the fields are sorted.
-pub fn record<T>(start: impl FnOnce(&str) -> T) -> Vec<Vec<u8>> {
-    let relay = TcpListener::bind("127.0.0.1:0").expect("loopback has ports");
-    relay.set_nonblocking(true).expect("the socket is open");
-    let address = relay.local_addr().expect("the socket is bound").to_string();
-    let _process = start(&NO_NETWORK.replace("127.0.0.1:1", &address));
-    let (mut link, _) =
-        wait_until("a link", 60, || relay.accept().ok()).expect("the process dials");
-    let mut header = [0; 5];
-    link.read_exact(&mut header).expect("a record comes");
-    let mut hello = vec![0; u16::from_be_bytes([header[3], header[4]]).into()];
-    link.read_exact(&mut hello).expect("the record is whole");
+/// The fields of a ClientHello in their order, without their random bytes.
+pub type ClientHello = Vec<String>;
 
-    let rest = &mut &hello[..];
-    // The lengths depend on the server name, which is random.
-    let mut fields = vec![[&header[..3], &take(rest, 4 + 2)[4..]].concat()];
-    let _random_and_session = take(rest, 32 + 1 + 32);
-    fields.push(take_list(rest).to_vec());
-    let _compression = take(rest, 2);
-    let extensions = &mut take_list(rest);
-    while !extensions.is_empty() {
-        let kind = take(extensions, 2);
-        let data = take_list(extensions);
-        let constant = match kind {
-            SERVER_NAME => &[],
-            KEY_SHARE => &data[..6],
-            _ => data,
-        };
-        fields.push([kind, constant].concat());
+/// A process that is killed when this is dropped.
+struct Killed(Child);
+
+impl Drop for Killed {
+    fn drop(&mut self) {
+        let _ = self.0.kill().and_then(|()| self.0.wait());
     }
-    assert!(fields.len() > 8, "{fields:?}");
-    fields.sort();
-    fields
+}
+
+/// Calls `start` with `[arti]` tables whose only relay is a socket of this function. Returns the
+/// first ClientHello.
+pub fn record<T>(start: impl FnOnce(&str) -> T) -> ClientHello {
+    first_at(|relay| start(&NO_NETWORK.replace("127.0.0.1:1", &relay.to_string())))
 }
 
 /// Returns the binary's ClientHello, as [`record`] does.
-pub fn of_the_binary() -> Vec<Vec<u8>> {
+pub fn of_the_binary() -> ClientHello {
+    of_the_binary_with(&[])
+}
+
+/// As [`of_the_binary`], with more in the binary's environment.
+pub fn of_the_binary_with(environment: &[(&str, &Path)]) -> ClientHello {
     let place = crate::program::Place::new();
     record(|arti| {
         let service = "service = [{ name = 'main', port = [{ virtual = 80, hello = true }] }]";
         place.configure(&format!("state_dir = 'state'\n{service}\n{arti}"));
-        crate::running::Process::start(&place)
+        let mut command = place.command(&["run", "--config", "rustbalance.toml"]);
+        command.envs(environment.iter().copied());
+        crate::running::Process::spawn(&place, command)
     })
+}
+
+/// Returns the ClientHello of the C tor that `tor` starts, with further arguments. It dials only a
+/// socket of this function, as its bridge. `data_dir` is a new directory, as that tor sees it.
+pub fn of_tor(tor: &mut Command, data_dir: &Path) -> ClientHello {
+    first_at(|relay| {
+        tor.args("-f - --defaults-torrc /nonexistent --SocksPort auto --UseBridges 1".split(' '));
+        tor.args(["--Bridge", &relay.to_string(), "--DataDirectory"]).arg(data_dir);
+        Killed(tor.stdin(Stdio::null()).spawn().expect("tor is installed"))
+    })
+}
+
+fn first_at<T>(start: impl FnOnce(SocketAddr) -> T) -> ClientHello {
+    let relay = TcpListener::bind("127.0.0.1:0").expect("loopback has ports");
+    relay.set_nonblocking(true).expect("the socket is open");
+    let _process = start(relay.local_addr().expect("the socket is bound"));
+    let (mut link, _) =
+        wait_until("a link", 60, || relay.accept().ok()).expect("the process dials");
+    fields(&read_record(&mut link).expect("a record comes"))
+}
+
+/// Returns the fields of a TLS record that holds a ClientHello.
+fn fields(record: &[u8]) -> ClientHello {
+    let rest = &mut &record[..];
+    // The lengths depend on the server name, which is random.
+    let head = take(rest, 5 + 4 + 2 + 32 + 1 + 32);
+    let mut fields = vec![
+        format!("versions {:02x?} {:02x?}, session ID of {}", &head[..3], &head[9..11], head[43]),
+        format!("suites {:02x?}", take_list(rest)),
+        format!("compression {:02x?}", take(rest, 2)),
+    ];
+    let extensions = &mut take_list(rest);
+    while !extensions.is_empty() {
+        let kind = take(extensions, 2);
+        let mut data = take_list(extensions);
+        fields.push(match kind {
+            SERVER_NAME => format!("server name {}", name_form(&data[5..])),
+            PADDING => format!("padding up to {} bytes", record.len()),
+            KEY_SHARE => format!("key shares {:02x?}", key_shares(take_list(&mut data))),
+            _ => format!("extension {kind:02x?}: {data:02x?}"),
+        });
+    }
+    assert!(fields.len() > 8, "{fields:?}");
+    fields
+}
+
+/// Returns the name, with `*` in place of a label as C tor makes them up.
+fn name_form(name: &[u8]) -> String {
+    let is_random = |label: &str| {
+        let is_base32 = label.chars().all(|letter| matches!(letter, 'a'..='z' | '2'..='7'));
+        is_base32 && (4..=25).contains(&label.len())
+    };
+    let name = String::from_utf8_lossy(name);
+    Vec::from_iter(name.split('.').map(|label| if is_random(label) { "*" } else { label }))
+        .join(".")
+}
+
+/// Returns the group and the length of each share.
+fn key_shares(mut shares: &[u8]) -> Vec<(&[u8], usize)> {
+    let next =
+        || (!shares.is_empty()).then(|| (take(&mut shares, 2), take_list(&mut shares).len()));
+    std::iter::from_fn(next).collect()
 }
 
 fn take<'a>(rest: &mut &'a [u8], bytes: usize) -> &'a [u8] {

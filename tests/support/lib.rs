@@ -20,6 +20,7 @@ pub mod manual;
 pub mod named;
 pub mod nginx;
 pub mod nodes;
+pub mod observer;
 pub mod offline;
 pub mod over;
 pub mod pod;

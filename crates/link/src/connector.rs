@@ -35,24 +35,20 @@ impl CertifiedConn for LinkPipe {
 }
 
 /// Does the TLS handshake with a relay, and returns a [`LinkPipe`].
-pub struct Connector(pub(crate) rustls::ClientConfig);
+pub struct Connector;
 
 #[async_trait]
 impl TlsConnector<LinkStream> for Connector {
     type Conn = LinkPipe;
 
-    async fn negotiate_unvalidated(
-        &self,
-        mut stream: LinkStream,
-        sni_hostname: &str,
-    ) -> io::Result<LinkPipe> {
+    /// arti's server name is not used, since it has another form than C tor's.
+    async fn negotiate_unvalidated(&self, mut stream: LinkStream, _: &str) -> io::Result<LinkPipe> {
         // arti may be adopting a link that another process has opened. Such a link needs
         // no TLS handshake.
         if let Some(pipe) = replay::take_pipe() {
             return Ok(pipe);
         }
-        let (session, certificate) =
-            tls::connect(self.0.clone(), &mut stream, sni_hostname).await?;
+        let (session, certificate) = tls::connect(&mut stream).await?;
         let link = SharedLink::start(stream, session, certificate.clone().unwrap_or_default());
         Ok(LinkPipe::new(link, certificate))
     }

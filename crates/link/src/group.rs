@@ -102,6 +102,13 @@ impl CoreGroup {
         self.cores.leave(id);
     }
 
+    /// Has the links send no further cell, because the process ends. As with C tor, a relay then
+    /// learns from the end of its link that the circuits are gone, and an observer sees no DESTROYs
+    /// by which to count them. Links that are shared with another process go on.
+    pub fn stop_sending(&self) {
+        self.registry.is_ending.store(true, Ordering::Relaxed);
+    }
+
     /// Sets whether a core rests. A resting core gets no new links, but keeps its open links.
     pub fn set_resting(&self, id: CoreId, resting: bool) {
         self.cores.set_resting(id, resting);

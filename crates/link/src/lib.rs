@@ -48,3 +48,4 @@ pub use self::outbound_proxy::{OutboundProxy, ProxyFailure, ProxyFault, ProxySch
 pub use self::reachable::ReachableAddrs;
 pub use self::registry::LinkRecord;
 pub use self::rtcompat::CoreRuntime;
+pub use self::tls::check_tls;

@@ -7,6 +7,8 @@
 use rustbalance_circuit::cell::CELL_BYTES;
 use rustbalance_types::limits::INSTANCES_MAX;
 
+use crate::tls::sealed_bytes_max;
+
 /// The longest head of an HTTP proxy's answer.
 pub(crate) const PROXY_ANSWER_BYTES_MAX: usize = 16 * 1024;
 /// The most headers in that answer.
@@ -17,25 +19,30 @@ pub(crate) const PROXY_TRIAL_SECONDS_MAX: u64 = 5;
 /// The maximum plaintext of a TLS record (RFC 8446, section 5.1).
 pub(crate) const RECORD_DATA_BYTES_MAX: usize = 1 << 14;
 
-/// The maximum number of records under one AES-GCM key, as in rustls (RFC 8446, section 5.5). The
-/// last of them is a KeyUpdate.
+/// The maximum number of records under one AES-GCM key (RFC 8446, section 5.5). The last of them
+/// is a KeyUpdate.
 pub(crate) const RECORDS_PER_KEY_MAX: u64 = 1 << 24;
 
 /// The maximum number of consecutive records without data: session tickets, key updates and empty
 /// records. One more closes the link.
 pub(crate) const IDLE_RECORDS_MAX: u8 = 64;
 
-/// The maximum number of an engine's cells in one TLS write. This number determines the lengths of
-/// the TLS records on the wire.
-pub(crate) const WRITE_CELLS_MAX: usize = 63;
+/// The bytes in a chunk of C tor's buffers on a 64-bit machine, and so in its longest TLS record.
+pub(crate) const CHUNK_BYTES: usize = 4048;
+
+/// The most that C tor writes to a link at a time.
+pub(crate) const WRITE_BYTES_MAX: usize = 32 * CELL_BYTES;
+
+/// How long our NETINFO waits for the link's first CREATE, with which C tor sends it. The wait
+/// delays no circuit, and only runs out if the circuit for which the link was opened is gone.
+pub(crate) const NETINFO_HELD_MS: u64 = 2_000;
+
+/// The bytes that a TLS handshake reads at a time. A relay's flight has 1 to 3 kB.
+pub(crate) const HANDSHAKE_READ_BYTES: usize = 4096;
 
 /// The maximum number of cells in a batch. It lets eight circuits each send about one SENDME
 /// increment.
-pub(crate) const BATCH_CELLS_MAX: usize = 4 * WRITE_CELLS_MAX;
-
-/// The space that is reserved after a batch's cells for TLS: record headers, authentication tags
-/// and a KeyUpdate.
-pub(crate) const BATCH_TLS_BYTES_MAX: usize = 256;
+pub(crate) const BATCH_CELLS_MAX: usize = 252;
 
 /// One core does a link's I/O, and the engines of other cores queue their batches for that core.
 /// This is the maximum number of batches that one engine may queue, besides one that is urgent or
@@ -243,9 +250,9 @@ pub(crate) const CLOCK_FAST_SECONDS_MIN: u64 = 3600;
 
 const _: () = assert!(DESTROY_HELD_MS < GUARD_UNDO_MS_MAX);
 const _: () = assert!(6 * CREATE_LATE_MS < GUARD_ANSWER_MS_MAX);
-const _: () = assert!(WRITE_CELLS_MAX * CELL_BYTES <= 2 * RECORD_DATA_BYTES_MAX);
+const _: () = assert!(CHUNK_BYTES <= RECORD_DATA_BYTES_MAX);
 // Pooled buffers have power-of-two sizes, and a batch must fit into 128 KiB.
-const _: () = assert!(BATCH_CELLS_MAX * CELL_BYTES + BATCH_TLS_BYTES_MAX <= 128 * 1024);
+const _: () = assert!(sealed_bytes_max(BATCH_CELLS_MAX * CELL_BYTES) <= 128 * 1024);
 const _: () = assert!(OFFER_DIAL_SECONDS_MAX < OFFER_SECONDS_MAX);
 const _: () = assert!(PACING_SHARES.least < PACING_LOW_SHARE);
 const _: () = assert!(PACING_LOW_SHARE < PACING_SHARES.first && PACING_SHARES.most > 1.0);

@@ -24,6 +24,10 @@ pub use self::framing::LinkCell;
 use self::padding::Padding;
 use crate::limits;
 
+/// The VERSIONS cell that is sent in place of arti's, which lacks version 3 and so is shorter. A
+/// client's cell is in no transcript. If a relay has neither 4 nor 5, arti closes the link.
+pub(crate) const C_TOR_VERSIONS: [u8; 11] = [0, 0, command::VERSIONS, 0, 6, 0, 3, 0, 4, 0, 5];
+
 /// An owner of circuits on a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LinkParty {
@@ -76,6 +80,9 @@ struct Ids {
 impl Multiplexer {
     /// Routes the cells in `bytes`, received from the relay, to `sink`.
     pub fn receive(&mut self, bytes: &[u8], now: Instant, sink: &mut impl CellSink) {
+        if !bytes.is_empty() {
+            self.padding.note_active(now);
+        }
         let ids = &mut self.ids;
         // Cache the last lookup: the cells of a circuit often follow each other.
         let mut last_lookup = None;
@@ -109,7 +116,8 @@ impl Multiplexer {
                 // Report the handshake cell as sent, but do not send it.
                 sink.sent(cell);
             } else if !is_dropped && self.ids.admit(LinkParty::Arti, cell, now, sink) {
-                wire.extend_from_slice(cell.bytes);
+                let is_versions = cell.command == command::VERSIONS;
+                wire.extend_from_slice(if is_versions { &C_TOR_VERSIONS } else { cell.bytes });
                 self.padding.note_sent(now);
             }
             // arti keeps an entry for a circuit that it has closed until it receives a DESTROY,

@@ -7,7 +7,7 @@
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::SystemTime;
 
@@ -82,6 +82,8 @@ pub(crate) struct LinkRegistry {
     next_number: AtomicU64,
     /// The guards to which closed links led, and the recent failures to open a link.
     pub(crate) history: GuardHistory,
+    /// Set by [`crate::CoreGroup::stop_sending`].
+    pub(crate) is_ending: AtomicBool,
     received: ByteTotal,
     sent: ByteTotal,
 }

@@ -42,7 +42,7 @@ use crate::connector::Connector;
 use crate::group::{SpawnKind, current_group, note_circuit_started, spawn_link_reactor};
 use crate::shared::take_last_flushed_core;
 use crate::stream::LinkStream;
-use crate::{replay, tls, trusted_time};
+use crate::{replay, trusted_time};
 
 /// The runtime of the calling core.
 #[derive(Clone, Copy, Debug, Default)]
@@ -342,7 +342,7 @@ impl TlsProvider<LinkStream> for CoreRuntime {
     type TlsServerStream = <RustlsProvider as TlsProvider<LinkStream>>::TlsServerStream;
 
     fn tls_connector(&self) -> Self::Connector {
-        Connector(tls::client_config())
+        Connector
     }
 
     fn tls_acceptor(

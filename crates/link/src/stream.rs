@@ -196,6 +196,11 @@ impl LinkStream {
         self.record.clone()
     }
 
+    /// Whether [`crate::CoreGroup::stop_sending`] was called.
+    pub(crate) fn is_process_ending(&self) -> bool {
+        self.record.as_ref().is_some_and(|record| record.registry.is_ending.load(Ordering::Relaxed))
+    }
+
     /// Take the next received bytes; an empty vector means that the relay has closed the link.
     pub(crate) fn poll_take(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Vec<u8>>> {
         if let LinkSocket::Ring(socket) = &self.socket {

@@ -32,12 +32,16 @@ pub(crate) mod upgrade;
 pub(crate) mod upgrade;
 pub(crate) mod wanted_services;
 
+use std::sync::Arc;
+
 use crate::change_lock::ChangeLock;
 use crate::run_command::RunCommand;
 use rustbalance_admin::{AdminError, AdminErrorKind};
+use rustbalance_link::CoreGroup;
 use tokio::sync::watch;
 
 use self::machine::LifecycleMachine;
+use self::steps::DrainStep;
 
 /// A handle to the process's one [`LifecycleMachine`]. Any thread may use it.
 #[derive(Clone)]
@@ -47,6 +51,8 @@ pub(crate) struct Lifecycle {
     /// Only [`Lifecycle::update`] writes them.
     command: watch::Sender<RunCommand>,
     owns_state_dir: watch::Sender<bool>,
+    /// The process's cores. Their links fall silent before any thread learns of the end.
+    group: Arc<CoreGroup>,
 }
 
 impl Lifecycle {
@@ -55,7 +61,13 @@ impl Lifecycle {
             command: watch::Sender::new(machine.command()),
             owns_state_dir: watch::Sender::new(machine.owns_state_dir()),
             machine: watch::Sender::new(machine),
+            group: CoreGroup::new(),
         }
+    }
+
+    /// Returns the group that the process's cores have to enter.
+    pub(crate) fn group(&self) -> Arc<CoreGroup> {
+        Arc::clone(&self.group)
     }
 
     /// Returns a copy of the machine, to read its state.
@@ -69,6 +81,10 @@ impl Lifecycle {
         let mut output = None;
         self.machine.send_modify(|machine| {
             output = Some(event(machine));
+            if machine.command() == RunCommand::Stop || machine.drain_step() == DrainStep::Finished
+            {
+                self.group.stop_sending();
+            }
             send_if_changed(&self.command, machine.command());
             send_if_changed(&self.owns_state_dir, machine.owns_state_dir());
         });

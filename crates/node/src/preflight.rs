@@ -7,7 +7,7 @@
 //!
 //! The checks run in stages, and each stage relies on the earlier stages:
 //!
-//! 1. the `[arti]` tables, and the handlers (backends inside an embedding program)
+//! 1. the `[arti]` tables, OpenSSL, and the handlers (backends inside an embedding program)
 //! 2. the state directory, its permissions and its files
 //! 3. the services' keys
 //! 4. the files of the C tor daemons
@@ -214,6 +214,7 @@ fn find_problems(
     let mut problems = Problems::default();
     let arti = problems.add_all("arti", check_arti(config, start_kind));
     problems.add_permanent("arti", password_problems(config));
+    problems.add_permanent("openssl", tls_problem());
     problems.add_all("backend", check_handlers(config, handlers));
     problems.add_all("hydra", check_standby(config));
     if config.vault.requires_memory && memory::protection() == Protection::Plain {
@@ -313,6 +314,12 @@ fn error_kind(problem: &StartProblem) -> ErrorKind {
         SOCKET | LISTENER | DASHBOARD | CONTROL_PORT | GUARDS => ErrorKind::Address,
         _ => ErrorKind::Config,
     }
+}
+
+/// Returns an error message if no link to a relay could be opened with the system's OpenSSL.
+fn tls_problem() -> Option<String> {
+    let error = rustbalance_link::check_tls().err()?;
+    Some(format!("OpenSSL refuses the TLS settings of Tor's links; check openssl.cnf: {error}"))
 }
 
 /// Check the `[arti]` table. At a real start each message names the configuration file, as those of

@@ -6,6 +6,8 @@
 //!   operations of the data cores. It also writes arti's state, which arti itself would write while
 //!   it holds a lock that data cores take. A disk that stalls holds up only this thread. Each
 //!   caller bounds the jobs that it queues.
+//! * [`for_tls`] uses a pool of its own for the TLS handshakes of links. Clients can cause many of
+//!   these, and they delay no other job. Each connecting link queues one job at a time.
 //!
 //! When a job finds no free thread, one is started, up to the pool's limit. Threads do not end.
 
@@ -36,6 +38,7 @@ struct ThreadPoolState {
 
 static BLOCKING: ThreadPool = ThreadPool::new("blocking", limits::BLOCKING_THREADS_MAX);
 static DISK: ThreadPool = ThreadPool::new("disk", 1);
+static TLS: ThreadPool = ThreadPool::new("tls", limits::BLOCKING_THREADS_MAX);
 
 /// Rate-limits the log message about a thread that could not be started.
 static NO_THREAD_LOG: Repeats = Repeats::new();
@@ -54,6 +57,13 @@ pub fn on_disk<T: Send + 'static>(
     job: impl FnOnce() -> T + Send + 'static,
 ) -> oneshot::Receiver<std::thread::Result<T>> {
     DISK.spawn(job)
+}
+
+/// As [`spawn`], but on one of the threads `tls`.
+pub fn for_tls<T: Send + 'static>(
+    job: impl FnOnce() -> T + Send + 'static,
+) -> oneshot::Receiver<std::thread::Result<T>> {
+    TLS.spawn(job)
 }
 
 /// Blocks until the thread `disk` has run all jobs that were queued before the call.

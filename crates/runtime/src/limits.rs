@@ -157,7 +157,7 @@ pub(crate) const LOOK_UP_SECONDS_MAX: u64 = 20;
 /// The pause after a failed `accept(2)`, as when the process has no file descriptor left.
 pub(crate) const LISTEN_RETRY_MS: u64 = 100;
 
-/// Threads for blocking work, in the process's pool and in each tokio driver.
+/// Threads for blocking work, in each pool of the process and in each tokio driver.
 pub(crate) const BLOCKING_THREADS_MAX: usize = 4;
 
 /// Tasks a core polls before it checks sockets and timers again. tokio's default is 61; a smaller

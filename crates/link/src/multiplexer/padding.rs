@@ -4,9 +4,10 @@
 //! arti's timer does not see the cells that RustBalance's circuit engines send on the same link. It
 //! would thus pad a busy link, which neither arti nor C tor normally does. Therefore the
 //! multiplexer drops arti's PADDING cells, and uses this timer to send its own PADDING after a
-//! random time without any outgoing cell.
+//! random time without any cell. As in C tor, a received cell restarts the timer too; arti's does
+//! not, so that it sends more padding than its relay.
 //!
-//! Every link also has a *keepalive*, as in C tor: a PADDING after five minutes without a cell.
+//! Every link also has a *keepalive*, as in C tor: a PADDING after five minutes without a sent cell.
 
 use std::time::{Duration, Instant};
 
@@ -29,6 +30,8 @@ pub(super) struct Padding {
     arti_wrote_at: Option<Instant>,
     /// When the last cell was sent.
     sent_at: Option<Instant>,
+    /// When the last cell was sent or received.
+    active_at: Option<Instant>,
     /// The idle time after which the next PADDING is sent.
     timeout: Option<Duration>,
 }
@@ -42,10 +45,16 @@ impl Padding {
         is_padding && self.range.is_some()
     }
 
-    /// Records a sent cell. Each idle period gets a new random timeout. If a long timeout were
-    /// kept, a link whose idle periods are all shorter would never be padded again.
+    /// Records a sent cell.
     pub(super) fn note_sent(&mut self, now: Instant) {
         self.sent_at = Some(now);
+        self.note_active(now);
+    }
+
+    /// Records a cell in either direction. Each idle period gets a new random timeout. If a long
+    /// timeout were kept, a link whose idle periods are all shorter would never be padded again.
+    pub(super) fn note_active(&mut self, now: Instant) {
+        self.active_at = Some(now);
         self.timeout = None;
     }
 
@@ -55,7 +64,7 @@ impl Padding {
     }
 
     /// Returns when to check the timer again. The check may come before the PADDING is due, because
-    /// each sent cell chooses a new timeout, and that timeout may end earlier than the current one.
+    /// each cell chooses a new timeout, and that timeout may end earlier than the current one.
     pub(super) fn next_check(&mut self, now: Instant, rng: &mut impl Rng) -> Option<Instant> {
         let (shortest, longest) = self.range?;
         let due = self.due(now, rng)?.min(now + shortest.max(longest / CHECKS_MAX));
@@ -71,6 +80,6 @@ impl Padding {
             return None;
         }
         let mut uniform = || rng.random_range(shortest..=longest.max(shortest));
-        Some(self.sent_at? + *self.timeout.get_or_insert_with(|| uniform().max(uniform())))
+        Some(self.active_at? + *self.timeout.get_or_insert_with(|| uniform().max(uniform())))
     }
 }

@@ -259,6 +259,17 @@ fn a_busy_link_has_no_padding() {
 }
 
 #[test]
+fn the_relays_cells_put_padding_off_as_ours_do() {
+    let mut link = Link::padded();
+    for _ in 0..12 {
+        link.receive(0, &[PADDING]);
+        assert_eq!(link.wait(Duration::from_millis(1499)), []);
+    }
+    link.send(LinkParty::Arti, 0, PADDING);
+    assert!(!link.wait(RANGE.1).is_empty());
+}
+
+#[test]
 fn padding_follows_the_greater_of_two_uniform_times_of_silence() {
     let silences = Link::padded().silences(RANGE.1);
     let times: Vec<Duration> = silences.into_iter().flatten().collect();

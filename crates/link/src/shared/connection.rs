@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use rustbalance_circuit::cell::CELL_BYTES;
+use rustbalance_circuit::cell::{CELL_BYTES, COMMAND_AT, command};
 use rustbalance_runtime::ring::pool;
 use rustbalance_runtime::time;
 
@@ -23,7 +23,7 @@ use crate::creates::FirstHopObserver;
 use crate::limits;
 use crate::multiplexer::Multiplexer;
 use crate::stream::LinkStream;
-use crate::tls::{Plaintext, SealedBytes, TlsSession};
+use crate::tls::{Plaintext, RecordError, SealedBytes, TlsSession, sealed_bytes_max};
 use crate::transcript::Transcript;
 
 /// The state of an open link.
@@ -36,6 +36,8 @@ pub(crate) struct LinkConnection {
     forwarding: Forwarding,
     multiplexer: Multiplexer,
     pub(super) parties: LinkParties,
+    /// arti's NETINFO, which waits to share a record with the next cells, and the end of that wait.
+    held_netinfo: Option<(Vec<u8>, Instant)>,
     /// The bytes of all cells that were sent.
     pub(super) sent_bytes: u64,
     /// The number of the port that was attached last.
@@ -58,6 +60,7 @@ impl LinkConnection {
             session,
             forwarding: Forwarding::default(),
             multiplexer: Multiplexer::default(),
+            held_netinfo: None,
             sent_bytes: 0,
             last_port: 0,
             sealed: SealedBytes::default(),
@@ -89,18 +92,40 @@ impl LinkConnection {
         let mut outgoing = Vec::new();
         self.parties.engines.ports.remove(&port);
         self.multiplexer.remove_engine(port, &mut outgoing, time::cached_now(), &mut self.parties);
-        self.send(outgoing, limits::RECORD_DATA_BYTES_MAX);
+        self.send(outgoing);
     }
 
     pub(super) fn send_for_engine(&mut self, port: u32, mut batch: Vec<u8>) {
         self.multiplexer.send_for_engine(port, &mut batch, time::cached_now(), &mut self.parties);
-        self.send(batch, limits::WRITE_CELLS_MAX * CELL_BYTES);
+        self.send(batch);
     }
 
     pub(super) fn send_for_arti(&mut self, bytes: &[u8]) {
-        let mut outgoing = pool::take(bytes.len() + limits::BATCH_TLS_BYTES_MAX);
+        let mut outgoing = pool::take(sealed_bytes_max(bytes.len()));
         self.multiplexer.send_for_arti(bytes, &mut outgoing, time::cached_now(), &mut self.parties);
-        self.send(outgoing, limits::RECORD_DATA_BYTES_MAX);
+        let is_netinfo = outgoing.len() == CELL_BYTES && outgoing[COMMAND_AT] == command::NETINFO;
+        if is_netinfo && !self.has_guest() {
+            let due = time::cached_now() + Duration::from_millis(limits::NETINFO_HELD_MS);
+            self.held_netinfo = Some((outgoing, due));
+        } else {
+            self.send(outgoing);
+        }
+    }
+
+    /// Sends a NETINFO that no cell has followed in time. Returns the deadline for the next call.
+    pub(super) fn release_netinfo(&mut self) -> Option<Instant> {
+        let due = self.held_netinfo.as_ref()?.1;
+        if due > time::cached_now() {
+            return Some(due);
+        }
+        self.send_netinfo();
+        None
+    }
+
+    fn send_netinfo(&mut self) {
+        if let Some((netinfo, _)) = self.held_netinfo.take() {
+            self.send(netinfo);
+        }
     }
 
     /// Sends a PADDING if one is due. Returns the deadline for the next call.
@@ -108,7 +133,7 @@ impl LinkConnection {
         let mut outgoing = Vec::new();
         let due = self.multiplexer.pad(&mut outgoing, time::cached_now(), &mut rand::rng());
         if !self.is_handing_over() {
-            self.send(outgoing, limits::RECORD_DATA_BYTES_MAX);
+            self.send(outgoing);
         }
         due
     }
@@ -118,7 +143,7 @@ impl LinkConnection {
         let mut outgoing = Vec::new();
         let due = self.multiplexer.keep_alive(&mut outgoing, time::cached_now());
         if !self.is_handing_over() {
-            self.send(outgoing, limits::RECORD_DATA_BYTES_MAX);
+            self.send(outgoing);
         }
         due
     }
@@ -131,10 +156,10 @@ impl LinkConnection {
         };
         let opened = session.open(&mut received, &mut self.plaintext, &mut self.sealed);
         self.send_sealed();
-        let Plaintext { copied, in_place } = &mut self.plaintext;
-        if !copied.is_empty() || in_place.iter().any(|data| !data.is_empty()) {
+        if !self.plaintext.is_empty() {
             self.parties.observer.note_alive();
         }
+        let Plaintext { copied, in_place } = &mut self.plaintext;
         let now = time::cached_now();
         let copied = Bytes::from(std::mem::take(copied));
         self.parties
@@ -148,19 +173,30 @@ impl LinkConnection {
         opened
     }
 
-    /// Encrypts cells in place and sends them. `cells` is cut into parts of `write_bytes`, and each
-    /// part begins a new TLS record. While another process has the TLS state, the
-    /// cells go to that process without TLS.
-    fn send(&mut self, cells: Vec<u8>, write_bytes: usize) {
+    /// Answers the end of a TCP connection that has come without TLS's closing alert. That is how C
+    /// tor closes every link, and the OpenSSL at the other end answers with an alert.
+    pub(super) fn answer_end_of_file(&mut self) {
+        if let Some(TlsSession::InPlace(layer)) = &mut self.session {
+            layer.seal_alert(RecordError::Decode, &mut self.sealed);
+            self.send_sealed();
+        }
+    }
+
+    /// Encrypts cells in place and sends them. While another process has the TLS state, the cells
+    /// go to that process without TLS.
+    fn send(&mut self, mut cells: Vec<u8>) {
+        if self.stream.is_process_ending() && !self.has_guest() && !self.is_guest() {
+            return;
+        }
+        if let Some((netinfo, _)) = self.held_netinfo.take_if(|_| !cells.is_empty()) {
+            cells.splice(..0, netinfo);
+        }
         let length = cells.len();
         self.sent_bytes += length as u64;
         self.sealed.buffer = cells;
-        for start in (0..length).step_by(write_bytes) {
-            let part = start..length.min(start + write_bytes);
-            match &mut self.session {
-                Some(session) => session.seal(&mut self.sealed, part),
-                None => self.sealed.parts.push(part),
-            }
+        match &mut self.session {
+            Some(session) => session.seal(&mut self.sealed),
+            None => self.sealed.parts.push(0..length),
         }
         self.send_sealed();
     }

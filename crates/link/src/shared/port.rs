@@ -24,6 +24,7 @@ use rustbalance_runtime::ring::pool;
 use super::engine_queues::PortState;
 use super::{PortMessage, SharedLink};
 use crate::limits;
+use crate::tls::sealed_bytes_max;
 
 /// An engine's attachment to a link. Dropping it destroys the engine's circuits on the link.
 pub struct LinkPort {
@@ -123,7 +124,7 @@ impl LinkPort {
 
     /// Returns an empty buffer with capacity for `cells` cells and their TLS overhead.
     pub fn batch(cells: usize) -> Vec<u8> {
-        pool::take(cells * CELL_BYTES + limits::BATCH_TLS_BYTES_MAX)
+        pool::take(sealed_bytes_max(cells * CELL_BYTES))
     }
 
     /// Sends a bulk batch of whole cells. The caller must check [`Self::has_room`] first.

@@ -33,6 +33,8 @@ pub(super) struct LinkTask {
     /// The guest sends again when the link has sent this many bytes, or when no port waits. So the
     /// ports get as many bytes as the guest, whose pieces are larger than their batches.
     guest_turn_at_bytes: u64,
+    /// Expires when a NETINFO has waited long enough for further cells.
+    netinfo_timer: Option<Sleep>,
     /// The timer for the next padding check.
     padding_timer: Option<Sleep>,
     /// The timer for the next keepalive check.
@@ -73,6 +75,7 @@ impl LinkTask {
             is_pipe_full: false,
             arti_sent_last: false,
             guest_turn_at_bytes: 0,
+            netinfo_timer: None,
             padding_timer: None,
             keepalive_timer: None,
             destroy_timer: None,
@@ -112,6 +115,7 @@ impl LinkTask {
         self.poll_budget(connection, cx);
         self.poll_pacing(connection, cx);
         self.poll_samples(connection, cx);
+        poll_timer(&mut self.netinfo_timer, cx, || connection.release_netinfo());
         poll_timer(&mut self.padding_timer, cx, || connection.pad());
         poll_timer(&mut self.keepalive_timer, cx, || Some(connection.keep_alive()));
         let LinkParties { late_destroys, for_arti, .. } = &mut connection.parties;
@@ -298,7 +302,10 @@ impl LinkTask {
             let received = ready!(connection.stream.poll_take(cx))?;
             if received.is_empty() {
                 // End of file, unless receiving was stopped for a hand-over.
-                connection.send_state().ok_or(io::ErrorKind::UnexpectedEof)?;
+                if connection.send_state().is_none() {
+                    connection.answer_end_of_file();
+                    return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into()));
+                }
             } else if !connection.receive(received)? {
                 // The relay has ended TLS in good order.
                 connection.stream.note_error(io::ErrorKind::UnexpectedEof);

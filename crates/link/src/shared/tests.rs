@@ -22,9 +22,10 @@ use rustls::{ServerConnection, StreamOwned, SupportedCipherSuite};
 use super::{LinkPipe, LinkPort, SharedLink};
 use crate::group::CoreGroup;
 use crate::limits::{BATCH_CELLS_MAX, BUDGET_BYTES_MAX, DESTROY_HELD_MS};
+use crate::multiplexer::C_TOR_VERSIONS;
 use crate::stream::LinkStream;
+use crate::tls::connect;
 use crate::tls::tests::{SUITES, records, server};
-use crate::tls::{client_config, connect};
 
 /// VERSIONS with 4 and 5.
 pub(crate) const VERSIONS: [u8; 9] = [0, 0, 7, 0, 4, 0, 4, 0, 5];
@@ -47,11 +48,11 @@ pub(crate) async fn link_to<T: Send + 'static>(
     let mut theirs = StreamOwned::new(server(suite, true), socket);
     let (done, outcome) = oneshot::channel();
     thread::spawn(move || {
-        theirs.read_exact(&mut [0; VERSIONS.len()]).expect("VERSIONS comes");
+        theirs.read_exact(&mut [0; C_TOR_VERSIONS.len()]).expect("VERSIONS comes");
         theirs.write_all(&VERSIONS).expect("the link is open");
         done.send(relay(theirs)).is_ok()
     });
-    let (session, _) = connect(client_config(), &mut stream, "relay").await.expect("TLS agrees");
+    let (session, _) = connect(&mut stream).await.expect("TLS agrees");
     let link = SharedLink::start(stream, session, b"certificate".to_vec());
     let mut pipe = LinkPipe::new(Arc::clone(&link), None);
     pipe.write_all(&VERSIONS).await.expect("the link is open");
@@ -164,6 +165,22 @@ fn an_engine_hears_that_arti_has_closed_the_link() {
 }
 
 #[test]
+fn an_ending_process_closes_its_link_without_a_destroy() {
+    on_ring(|| async {
+        let (link, pipe, relay) = link_to(SUITES[0], echo).await;
+        let port = attach(&link).await;
+        port.send(numbered(1, 0).to_vec());
+        crate::group::current_group().expect("the thread is a core").stop_sending();
+        drop(port);
+        while !link.messages.is_empty() {
+            tokio::task::yield_now().await;
+        }
+        drop(pipe);
+        assert_eq!(relay.await.expect("the relay has not panicked"), [0; 0]);
+    });
+}
+
+#[test]
 fn a_destroy_reaches_arti_late_and_holds_up_no_other_cell() {
     on_ring(|| async {
         let (_link, mut pipe, relay) = link_to(SUITES[0], |stream| stream).await;
@@ -191,10 +208,32 @@ fn a_relay_that_reads_nothing_stops_the_engine_and_batches_keep_their_record_len
             // Two in the ring, and up to two in each of the sockets.
             assert!(batches <= 6);
         }
-        let mut wire = vec![0; 50_000];
+        let mut wire = vec![0; 20_000];
         relay.sock.read_exact(&mut wire).expect("the link is open");
         let lengths: Vec<_> = records(&wire).iter().map(|place| place.len() - 22).collect();
-        assert_eq!(lengths, [16_384, 15_998, 16_384, 15_998]);
+        assert_eq!(lengths, [4048, 4048, 4048, 4048, 256, 3792]);
+    });
+}
+
+#[test]
+fn netinfo_shares_its_record_with_the_next_cell_or_leaves_alone_after_a_wait() {
+    on_ring(|| async {
+        for cells in [2, 1] {
+            let (link, mut pipe, relay) = link_to(SUITES[0], |stream| stream).await;
+            let mut relay = relay.await.expect("the relay has not panicked");
+            let port = attach(&link).await;
+            pipe.write_all(&cell::empty(0, command::NETINFO)).await.expect("the link is open");
+            while link.pipe_changed.load(SeqCst) {
+                tokio::task::yield_now().await;
+            }
+            port.send(numbered(1, 0).repeat(cells - 1));
+            let header = rustbalance_runtime::blocking::spawn(move || {
+                let mut header = [0; 5];
+                relay.sock.read_exact(&mut header).map(|()| header)
+            });
+            let header = header.await.expect("there is a thread").expect("it does not panic");
+            assert_eq!(records(&header.expect("the link is open"))[0].len(), cells * 514 + 22);
+        }
     });
 }
 

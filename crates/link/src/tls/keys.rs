@@ -42,7 +42,7 @@ impl KeyType for OutputBytes {
 }
 
 impl TlsSuite {
-    /// Returns the suite with this IANA number, if it is among the three that rustls supports.
+    /// Returns the suite with this IANA number, if it is among the three that we offer.
     pub(crate) fn new(number: u16) -> Option<TlsSuite> {
         let (aead, hkdf) = match number {
             0x1301 => (&aead::AES_128_GCM, hkdf::HKDF_SHA256),

@@ -73,9 +73,13 @@ impl SealedBytes {
     }
 }
 
-#[cfg(any(test, fuzzing))]
 impl Plaintext {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.copied.is_empty() && self.in_place.iter().all(Range::is_empty)
+    }
+
     /// Append all decrypted data to `data`. `received` is the buffer that was decrypted in place.
+    #[cfg(any(test, fuzzing))]
     pub(crate) fn append_to(self, data: &mut Vec<u8>, received: &[u8]) {
         data.extend(self.copied);
         self.in_place.into_iter().for_each(|range| data.extend_from_slice(&received[range]));

@@ -3,6 +3,7 @@
 
 use std::ops::Range;
 
+use rustbalance_circuit::cell::CELL_BYTES;
 use tor_bytes::Reader;
 use zeroize::Zeroizing;
 
@@ -33,22 +34,21 @@ impl RecordLayer {
         RecordLayer { sending, receiving: Ok(RecordOpener::new(receiving)) }
     }
 
-    /// Encrypt the range `data` of `sealed.buffer`, split into as few records as possible.
-    /// A KeyUpdate is sent first if the relay has asked for it, or if the key has reached its limit
-    /// of records.
+    /// Encrypt the range `data` of `sealed.buffer` as one record. A KeyUpdate is sent first if the
+    /// relay has asked for it, or if the key has reached its limit of records.
     pub(crate) fn seal(&mut self, sealed: &mut SealedBytes, data: Range<usize>) {
-        for start in data.clone().step_by(RECORD_DATA_BYTES_MAX) {
-            let is_requested =
-                self.receiving.as_mut().is_ok_and(|opener| std::mem::take(&mut opener.owes_update));
-            if is_requested || self.sending.needs_update() {
-                // As in rustls, an update that we initiate asks the relay to update its keys too.
-                let key_update = [KEY_UPDATE, 0, 0, 1, u8::from(!is_requested)];
-                self.sending.seal_message(HANDSHAKE, sealed, &key_update);
-                self.sending.update();
-            }
-            let end = data.end.min(start + RECORD_DATA_BYTES_MAX);
-            self.sending.seal(APPLICATION_DATA, sealed, start..end);
+        let is_requested =
+            self.receiving.as_mut().is_ok_and(|opener| std::mem::take(&mut opener.owes_update));
+        if is_requested || self.sending.needs_update() {
+            // C tor never updates its keys. So the record is padded to the length of a cell's, and
+            // does not ask the relay for an update, whose length would show. The padding follows
+            // the content type, and its last zero is sealed in the type's place.
+            let mut key_update = vec![KEY_UPDATE, 0, 0, 1, 0, HANDSHAKE];
+            key_update.resize(CELL_BYTES, 0);
+            self.sending.seal_message(0, sealed, &key_update);
+            self.sending.update();
         }
+        self.sending.seal(APPLICATION_DATA, sealed, data);
     }
 
     /// Decrypt every record that ends in `received`, the next bytes from the relay. `plaintext`
@@ -62,7 +62,7 @@ impl RecordLayer {
         opener.open(received, plaintext).inspect_err(|error| self.receiving = Err(*error))
     }
 
-    /// Append to `sealed` the TLS alert for an error of [`Self::open`], if the error calls for one.
+    /// Append to `sealed` the TLS alert for `error`, if it calls for one.
     pub(crate) fn seal_alert(&mut self, error: RecordError, sealed: &mut SealedBytes) {
         if let Some(description) = error.alert() {
             self.sending.seal_message(ALERT, sealed, &[FATAL, description]);

@@ -1,32 +1,36 @@
 //! Encrypts (seals) and decrypts (opens) a link's TLS records, through one interface for TLS 1.3
 //! and TLS 1.2.
 
-use std::io::{self, Read as _, Write as _};
-use std::ops::Range;
+use std::io::{self, Write as _};
 
-use rustls::ClientConnection;
+use openssl::ssl::ErrorCode;
 
+use super::lengths;
+use super::memory::OpensslConnection;
 use super::record::{Plaintext, RecordError, SealedBytes};
 use super::record_layer::RecordLayer;
+use crate::limits::CHUNK_BYTES;
 
 /// A TLS connection after its handshake, without I/O.
 pub(crate) enum TlsSession {
     /// TLS 1.3: our record layer encrypts and decrypts in place.
     InPlace(Box<RecordLayer>),
-    /// TLS 1.2: rustls handles the records.
-    Rustls(Box<ClientConnection>),
+    /// TLS 1.2: OpenSSL handles the records.
+    Openssl(Box<OpensslConnection>),
 }
 
 impl TlsSession {
-    /// Encrypt the range `data` of `sealed.buffer`, split into as few records as possible.
-    pub(crate) fn seal(&mut self, sealed: &mut SealedBytes, data: Range<usize>) {
+    /// Encrypt all of `sealed.buffer`, in records of [C tor's lengths](lengths).
+    pub(crate) fn seal(&mut self, sealed: &mut SealedBytes) {
+        let records = lengths::records(sealed.buffer.len());
         match self {
-            TlsSession::InPlace(layer) => layer.seal(sealed, data),
-            TlsSession::Rustls(connection) => {
-                // rustls's send buffer has no limit. If the connection has failed, `open` reports
-                // the error.
-                let _ = connection.writer().write_all(&sealed.buffer[data]);
-                append_records(connection, sealed);
+            TlsSession::InPlace(layer) => records.for_each(|data| layer.seal(sealed, data)),
+            TlsSession::Openssl(connection) => {
+                for data in records {
+                    // If the connection has failed, `open` has reported the error.
+                    let _ = connection.write_all(&sealed.buffer[data]);
+                }
+                append_unsent(connection, sealed);
             }
         }
     }
@@ -52,37 +56,36 @@ impl TlsSession {
                     Err(io::Error::new(io::ErrorKind::InvalidData, error))
                 }
             },
-            TlsSession::Rustls(connection) => {
-                read_records(connection, received, &mut plaintext.copied)
-                    .inspect_err(|_| append_records(connection, alert))
+            TlsSession::Openssl(connection) => {
+                connection.get_mut().received.extend(&*received);
+                read_records(connection, &mut plaintext.copied)
+                    .inspect_err(|_| append_unsent(connection, alert))
             }
         }
     }
 }
 
-/// Append to `sealed` the records that rustls has queued for sending.
-pub(super) fn append_records(connection: &mut ClientConnection, sealed: &mut SealedBytes) {
-    let start = sealed.buffer.len();
-    while let Ok(1..) = connection.write_tls(&mut sealed.buffer) {}
-    sealed.parts.push(start..sealed.buffer.len());
+/// Move the records that OpenSSL has written to `sealed`.
+fn append_unsent(connection: &mut OpensslConnection, sealed: &mut SealedBytes) {
+    sealed.append(&std::mem::take(&mut connection.get_mut().unsent));
 }
 
-/// Pass received bytes to rustls, and append the plaintext to `data`. Returns `false` if the relay
-/// has closed the session.
-fn read_records(
-    connection: &mut ClientConnection,
-    mut bytes: &[u8],
-    data: &mut Vec<u8>,
-) -> io::Result<bool> {
-    while !bytes.is_empty() {
-        connection.read_tls(&mut bytes)?;
-        let processed = connection.process_new_packets();
-        // The reader ends with `WouldBlock` unless the relay has sent close_notify.
-        let is_closed = connection.reader().read_to_end(data).is_ok();
-        processed.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
-        if is_closed {
-            return Ok(false);
+/// Append the plaintext of the received records to `data`. Returns `false` if the relay has closed
+/// the session.
+fn read_records(connection: &mut OpensslConnection, data: &mut Vec<u8>) -> io::Result<bool> {
+    let mut buffer = [0; CHUNK_BYTES];
+    loop {
+        match connection.ssl_read(&mut buffer) {
+            Ok(length) => data.extend_from_slice(&buffer[..length]),
+            Err(error) if error.code() == ErrorCode::WANT_READ => break,
+            Err(error) if error.code() == ErrorCode::ZERO_RETURN => return Ok(false),
+            Err(error) => return Err(io::Error::new(io::ErrorKind::InvalidData, error)),
         }
+    }
+    // OpenSSL refuses a renegotiation with an alert, and goes on. A relay could ask without end,
+    // and leave the alerts to pile up.
+    if !connection.get_ref().unsent.is_empty() {
+        return Err(io::Error::new(io::ErrorKind::InvalidData, RecordError::UnexpectedMessage));
     }
     Ok(true)
 }

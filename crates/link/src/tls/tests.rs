@@ -13,19 +13,13 @@ use std::sync::Arc;
 
 use futures::executor::block_on;
 use futures::io::AllowStdIo;
-use rustls::crypto::ring::kx_group;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ServerConfig, ServerConnection, SupportedCipherSuite};
-use tor_bytes::Reader;
-use tor_rtcompat::TlsProvider;
-use tor_rtcompat::tls::{RustlsProvider, TlsConnector};
 
-use super::{Plaintext, RecordLayer, SealedBytes, TlsSession, client_config, connect};
-use crate::CoreRuntime;
-use crate::stream::LinkStream;
+use super::{Plaintext, RecordLayer, SealedBytes, TlsSession, connect};
 
 /// The suites of TLS 1.3, and one of TLS 1.2.
 pub(crate) const SUITES: [SupportedCipherSuite; 4] = [
@@ -45,6 +39,14 @@ fn write_certificate(folder: &Path) {
 
 /// A server with this suite. One that is not `honest` shows the certificate of another key.
 pub(crate) fn server(suite: SupportedCipherSuite, honest: bool) -> ServerConnection {
+    server_with(suite, honest, |_| {})
+}
+
+fn server_with(
+    suite: SupportedCipherSuite,
+    honest: bool,
+    configure: fn(&mut ServerConfig),
+) -> ServerConnection {
     let folder = tempfile::tempdir().expect("a temporary directory can be made");
     write_certificate(folder.path());
     let key = PrivateKeyDer::from_pem_file(folder.path().join("key.pem")).expect("it was written");
@@ -56,18 +58,19 @@ pub(crate) fn server(suite: SupportedCipherSuite, honest: bool) -> ServerConnect
     let certified = CertifiedKey::new(vec![certificate.expect("it was written")], key);
     let provider =
         CryptoProvider { cipher_suites: vec![suite], ..rustbalance_types::tls::provider() };
-    let config = ServerConfig::builder_with_provider(provider.into())
+    let mut config = ServerConfig::builder_with_provider(provider.into())
         .with_protocol_versions(&[suite.version()])
         .expect("the suite has this version")
         .with_no_client_auth()
         .with_cert_resolver(Arc::new(SingleCertAndKey::from(certified)));
+    configure(&mut config);
     let mut server = ServerConnection::new(config.into()).expect("the configuration is valid");
     server.set_buffer_limit(None);
     server
 }
 
 fn handshake(socket: impl Read + Write) -> io::Result<TlsSession> {
-    Ok(block_on(connect(client_config(), &mut AllowStdIo::new(socket), "relay.example"))?.0)
+    Ok(block_on(connect(&mut AllowStdIo::new(socket)))?.0)
 }
 
 /// Returns a client of the server that has read the server's tickets.
@@ -85,7 +88,7 @@ fn client_of(server: &mut ServerConnection) -> io::Result<TlsSession> {
 
 fn seal(client: &mut TlsSession, data: &[u8]) -> Vec<u8> {
     let mut sealed = SealedBytes { buffer: data.to_vec(), parts: Vec::new() };
-    client.seal(&mut sealed, 0..data.len());
+    client.seal(&mut sealed);
     sealed.to_wire()
 }
 
@@ -132,17 +135,19 @@ fn handed_over(session: TlsSession) -> TlsSession {
 }
 
 #[test]
-fn data_passes_both_ways_in_records_as_long_as_those_of_rustls() {
+fn data_passes_both_ways_in_records_of_c_tors_lengths() {
     for suite in SUITES {
         let mut server = server(suite, true);
         let mut client = client_of(&mut server).expect("the handshake succeeds");
         assert_eq!(matches!(client, TlsSession::InPlace(_)), suite.tls13().is_some());
-        for length in [1, 514, 16_383, 16_384, 16_385, 32_382, 100_000] {
+        for length in [1, 514, 4047, 4048, 4049, 16_384, 16_449, 100_000] {
             let data: Vec<u8> = (0..length).map(|at| (at % 251) as u8).collect();
             let ours = seal(&mut client, &data);
             assert!(server_opens(&mut server, &ours) == Ok(data.clone()), "{suite:?}, {length}");
             let mut theirs = server_seals(&mut server, &data);
-            assert_eq!(records(&ours), records(&theirs));
+            let overhead = if suite.tls13().is_some() { 22 } else { 29 };
+            let lengths = records(&ours).into_iter().map(|place| place.len() - overhead);
+            assert!(lengths.eq(super::lengths::records(length).map(|data| data.len())));
             assert!(open(&mut client, &mut theirs).ok() == Some((data, true)));
         }
         server.send_close_notify();
@@ -191,55 +196,20 @@ fn a_forged_record_gets_the_alert_bad_record_mac() {
 fn a_relay_has_to_hold_the_key_of_its_certificate() {
     for suite in SUITES {
         let error = client_of(&mut server(suite, false)).err().map(|error| error.to_string());
-        assert!(error.as_ref().is_some_and(|error| error.contains("BadSignature")), "{error:?}");
+        assert!(error.as_ref().is_some_and(|error| error.contains("bad signature")), "{error:?}");
     }
 }
 
-/// Returns the fields of a connector's ClientHello without their random bytes. rustls shuffles the
-/// extensions, so they are sorted.
-async fn client_hello(
-    connector: impl TlsConnector<crate::stream::LinkStream>,
-) -> Result<Vec<Vec<u8>>, Box<dyn std::error::Error>> {
-    const KEY_SHARE: &[u8] = &[0, 51];
-    let listener = std::net::TcpListener::bind("127.0.0.1:0")?;
-    let stream = LinkStream::connect(listener.local_addr()?).await?;
-    let (mut relay, _) = listener.accept()?;
-    relay.shutdown(std::net::Shutdown::Write)?;
-    assert!(connector.negotiate_unvalidated(stream, "relay.example").await.is_err());
-    let mut hello = Vec::new();
-    relay.read_to_end(&mut hello)?;
-    let mut hello = Reader::from_slice(&hello);
-    let mut fields = vec![hello.take(5 + 4 + 2)?.to_vec()];
-    hello.advance(32 + 1 + 32)?;
-    let suites = usize::from(hello.take_u16()?);
-    fields.push(hello.take(suites + 2 + 2)?.to_vec());
-    while hello.remaining() > 0 {
-        let kind = hello.take(2)?;
-        let length = hello.take_u16()?;
-        let data = hello.take(length.into())?;
-        fields.push([kind, if kind == KEY_SHARE { &data[..6] } else { data }].concat());
-    }
-    fields.sort();
-    Ok(fields)
-}
-
-/// arti's own program has another ClientHello, since it uses native-tls. `docs/threat-model.md`
-/// names the suites and the groups.
 #[test]
-fn the_client_hello_is_that_of_arti_with_ring_and_has_ten_suites_and_no_post_quantum_group() {
-    // The order of rustls 0.23.46, which later versions have changed.
-    let kx_groups = vec![kx_group::X25519, kx_group::SECP256R1, kx_group::SECP384R1];
-    #[expect(deprecated, reason = "arti with ring has this provider")]
-    let _ = CryptoProvider { kx_groups, ..ring::default_provider() }.install_default();
-    rustbalance_runtime::Driver::new().expect("descriptors are left").block_on(async {
-        let ours = client_hello(CoreRuntime.tls_connector()).await.expect("a ClientHello comes");
-        let artis = client_hello(RustlsProvider::default().tls_connector()).await;
-        assert!(ours.len() > 8, "{ours:?}");
-        // The suites begin with TLS_AES_256_GCM_SHA384, and four other bytes follow them.
-        let suites = ours.iter().find(|field| field.starts_with(&[0x13, 0x02]));
-        assert_eq!(suites.map(Vec::len), Some(2 * 10 + 4), "{ours:?}");
-        // The extension `supported_groups`: X25519, P-256 and P-384.
-        assert!(ours.contains(&vec![0, 10, 0, 6, 0, 29, 0, 23, 0, 24]), "{ours:?}");
-        assert_eq!(Some(ours), artis.ok());
-    });
+fn a_ticket_may_come_with_the_relays_finished_but_no_data() {
+    for data in [&b""[..], b"early"] {
+        let mut server = server_with(SUITES[0], true, |config| config.send_half_rtt_data = true);
+        server.writer().write_all(data).expect("the buffer has no limit");
+        let client = client_of(&mut server);
+        assert_eq!(client.is_ok(), data.is_empty());
+        if let Ok(mut client) = client {
+            let opened = open(&mut client, &mut server_seals(&mut server, b"late"));
+            assert_eq!(opened.ok(), Some((b"late".to_vec(), true)));
+        }
+    }
 }

@@ -252,7 +252,7 @@ fn make_components(
     let core_count = u16::try_from(resources.cpus.data.len()).unwrap_or(u16::MAX);
     let stack_count = resources.stacks.clamp(1, core_count);
     let source_count = u16::try_from(config.turbo.source_addresses.len()).unwrap_or(u16::MAX);
-    let cores = Arc::new(make_cores(config, resources, stack_count));
+    let cores = Arc::new(make_cores(lifecycle.group(), config, resources, stack_count));
     let instance_count = if resources.in_process { core_count } else { 0 };
     // Leave room for the data cores that `Turbo` starts when it adds instances at run time.
     let cores_max = core_count.max(limits::INSTANCES_MAX);
@@ -318,8 +318,12 @@ fn make_components(
     })
 }
 
-fn make_cores(config: &FullConfig, resources: &Resources, stack_count: u16) -> Cores {
-    let group = CoreGroup::new();
+fn make_cores(
+    group: Arc<CoreGroup>,
+    config: &FullConfig,
+    resources: &Resources,
+    stack_count: u16,
+) -> Cores {
     group.set_stacks(stack_count);
     group.set_sources(config.turbo.source_addresses.clone());
     let core_count = resources.cpus.data.len();

@@ -131,7 +131,7 @@ impl LinkConnection {
     }
 
     /// Whether the link can pass to another process. A TLS 1.2 link cannot: its state stays in
-    /// rustls.
+    /// OpenSSL.
     pub(crate) fn can_hand_over(&mut self) -> bool {
         matches!(self.session, Some(TlsSession::InPlace(_))) && self.stream.ring_socket().is_ok()
     }
@@ -153,6 +153,7 @@ impl LinkConnection {
     /// end of the unix socket, and the TCP socket.
     pub(crate) fn add_guest(&mut self) -> io::Result<[OwnedFd; 2]> {
         self.remove_guest();
+        self.send_netinfo();
         let (ours, theirs) = UnixStream::pair()?;
         let socket = self.stream.ring_socket()?;
         let tcp_fd = socket.as_fd().try_clone_to_owned()?;
@@ -331,9 +332,7 @@ impl LinkConnection {
     /// Sends TAKE, STATE or STATE_END to the other process. `body` has at most 65,535 bytes.
     fn send_message(&mut self, command: u8, body: &[u8]) {
         let [high, low] = (body.len() as u16).to_be_bytes();
-        let message = [&[0, 0, 0, 0, command, high, low], body].concat();
-        let length = message.len();
-        self.send(message, length);
+        self.send([&[0, 0, 0, 0, command, high, low], body].concat());
     }
 }
 

@@ -4,7 +4,7 @@ use super::records;
 use crate::limits::{IDLE_RECORDS_MAX, RECORDS_PER_KEY_MAX};
 use crate::tls::keys::{TlsSuite, TrafficKeys};
 use crate::tls::record::{ALERT, APPLICATION_DATA as DATA, HANDSHAKE, RecordError};
-use crate::tls::{Plaintext, RecordLayer, SealedBytes};
+use crate::tls::{Plaintext, RecordLayer, SealedBytes, TlsSession};
 
 /// The type and the content of each record.
 type Contents<'a> = &'a [(u8, &'a [u8])];
@@ -76,11 +76,11 @@ fn each_broken_rule_has_its_error() {
 }
 
 #[test]
-fn the_last_record_under_a_key_is_a_key_update() {
+fn the_last_record_under_a_key_is_a_key_update_as_long_as_a_cell() {
     let first = RECORDS_PER_KEY_MAX - 2;
-    let mut sealed = SealedBytes { buffer: vec![1; 40_000], parts: Vec::new() };
-    RecordLayer::new(keys(first), keys(0)).seal(&mut sealed, 0..40_000);
+    let mut sealed = SealedBytes { buffer: vec![1; 10_000], parts: Vec::new() };
+    TlsSession::InPlace(RecordLayer::new(keys(first), keys(0)).into()).seal(&mut sealed);
     let lengths: Vec<_> = records(&sealed.to_wire()).iter().map(|place| place.len() - 22).collect();
-    assert_eq!(lengths, [16_384, 5, 16_384, 7232]);
-    assert!(outcome(first, sealed.to_wire()) == (vec![1; 40_000], None));
+    assert_eq!(lengths, [4048, 514, 4048, 1904]);
+    assert!(outcome(first, sealed.to_wire()) == (vec![1; 10_000], None));
 }

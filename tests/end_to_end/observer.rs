@@ -1,0 +1,128 @@
+//! Our links beside those of the machine's tor, as an observer sees them: the lengths of the TLS
+//! records, and the closing. Each rule is checked for both programs, so a change in either fails.
+
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
+
+use nix::sys::signal::{Signal, kill};
+use rustbalance_lab::client::fresh_user;
+use rustbalance_lab::{OnionService, OnionServiceSpec, wait_until};
+use support::observer::{ObservedLink, Observer};
+
+use crate::service::{Service, Spec, echo, echoes};
+use crate::upgrading::process;
+
+const CELL_BYTES: usize = 514;
+/// What TLS 1.3 adds to a record's content: its type and its tag.
+const OVERHEAD: usize = 17;
+/// The length of a record with an alert.
+const ALERT: usize = 2 + OVERHEAD;
+/// The records before NETINFO: ClientHello, ChangeCipherSpec, Finished and VERSIONS.
+const HANDSHAKE_RECORDS: usize = 4;
+
+/// Starts C tor's service and ours, each behind an observer.
+fn start() -> (OnionService, Service, [Observer; 2]) {
+    let (lab, _) = crate::lab();
+    let observers = [Observer::start(), Observer::start()];
+    let (backend, extra) = (echo(), observers[0].torrc_line());
+    let spec = OnionServiceSpec { ports: vec![(80, backend.clone())], vanguards_lite: true, extra };
+    let tor = lab.onion_service(&spec).expect("C tor starts");
+    let port_lines = observers[1].table();
+    let ours =
+        Service::start(lab, &Spec { backends: vec![backend], port_lines, ..Spec::default() });
+    (tor, ours, observers)
+}
+
+/// Returns the bytes of cells in each record, from NETINFO on.
+fn contents(link: &ObservedLink) -> impl Iterator<Item = usize> {
+    link.records.iter().skip(HANDSHAKE_RECORDS).map(|length| length - OVERHEAD)
+}
+
+/// Returns how many records no buffer explains that has chunks of 4,048 bytes, is filled with whole
+/// cells, and is written 32 cells at a time.
+fn unexplained(link: &ObservedLink) -> usize {
+    // How many bytes may have been written since the buffer was last empty.
+    let mut offsets = BTreeSet::from([0]);
+    let (mut total, mut count) = (0, 0);
+    for length in contents(link) {
+        let room = |offset: &usize| (4048 - offset % 4048).min(16_448 - offset % 16_448);
+        total += length;
+        let ends_with_cell = total % CELL_BYTES == 0;
+        let may_end = ends_with_cell && offsets.iter().any(|offset| length <= room(offset));
+        offsets.retain(|offset| length == room(offset));
+        count += usize::from(offsets.is_empty() && !may_end);
+        offsets = offsets.iter().map(|offset| offset + length).collect();
+        offsets.extend(ends_with_cell.then_some(0));
+    }
+    count
+}
+
+fn cells(observer: &Observer) -> usize {
+    observer.links().iter().flat_map(contents).sum::<usize>() / CELL_BYTES
+}
+
+#[test]
+fn records_have_c_tors_lengths_from_the_handshake_to_the_stop() {
+    let (tor, mut ours, observers) = start();
+    let (_, client) = crate::lab();
+    for onion in [&tor.hostname, &ours.onion] {
+        let connect = || client.stream(onion, 80, &fresh_user()).ok();
+        let mut stream = wait_until("a stream", 180, connect).expect("the service is published");
+        assert!((0..20).all(|_| echoes(&mut stream, 50_000)), "{}", ours.log());
+    }
+
+    let [theirs, our_links] = observers.each_ref().map(|observer| {
+        let mut links = observer.links();
+        links.retain(|link| link.records.len() > HANDSHAKE_RECORDS);
+        links
+    });
+    for link in theirs.iter().chain(&our_links) {
+        assert_eq!(link.records[1..HANDSHAKE_RECORDS], theirs[0].records[1..HANDSHAKE_RECORDS]);
+    }
+    for (name, links) in [("C tor", &theirs), ("ours", &our_links)] {
+        let first = Vec::from_iter(links.iter().filter_map(|link| contents(link).next()));
+        let lengths = Vec::from_iter(links.iter().flat_map(contents));
+        let unexplained: usize = links.iter().map(unexplained).sum();
+        println!("{name}: first {first:?}; {unexplained} of {} records unexplained", lengths.len());
+        assert!(first.iter().any(|bytes| *bytes >= 2 * CELL_BYTES), "{name}: NETINFO is alone");
+        assert_eq!(lengths.iter().max(), Some(&4048), "{name}");
+        assert!(lengths.contains(&256), "{name}: no write has ended after 32 cells");
+        assert_eq!(unexplained, 0, "{name}: {links:?}");
+    }
+
+    // We hold more than 15 circuits, and a DESTROY for each would show. At rest, a link carries
+    // only a cell of padding every few seconds.
+    let mut before = 0;
+    let is_at_rest = || {
+        std::thread::sleep(std::time::Duration::from_secs(2));
+        (cells(&observers[1]) == std::mem::replace(&mut before, cells(&observers[1]))).then_some(())
+    };
+    wait_until("our links rest", 120, is_at_rest).expect("no client comes");
+    ours.signal(Signal::SIGTERM);
+    kill(process(tor.pid.into()), Signal::SIGTERM).expect("it runs");
+    ours.wait(90);
+    for observer in &observers {
+        let ended =
+            || Some(observer.links()).filter(|all| all.iter().all(|link| link.end.is_some()));
+        for link in wait_until("the links end", 60, ended).expect("the process has ended") {
+            assert_ne!(link.records.last(), Some(&ALERT), "{link:?}");
+        }
+    }
+    let after = cells(&observers[1]) - before;
+    assert!(after < 10, "{after} cells after the signal");
+}
+
+#[test]
+fn a_relays_closing_is_answered_as_c_tor_does() {
+    let (_tor, _ours, observers) = start();
+    let [theirs, ours] = observers.map(|observer| {
+        let is_open = |link: &ObservedLink| link.end.is_none() && contents(link).count() > 0;
+        let index = observer.links().iter().rposition(is_open).expect("the service has a guard");
+        observer.close(index);
+        let ended = || Some(observer.links().swap_remove(index)).filter(|link| link.end.is_some());
+        let link = wait_until("the link ends", 60, ended).expect("the service closes its side");
+        (link.records.last().copied(), link.end)
+    });
+    assert_eq!(theirs, (Some(ALERT), Some(ErrorKind::UnexpectedEof)));
+    assert_eq!(ours, theirs);
+}
