@@ -77,6 +77,7 @@ fn the_grants_evictions_and_locks_that_a_release_has_stored_hold() {
         ("0.4.0/joiner/state", 2, 0),
         ("a7d1c0d3/node/state", 1, 0),
         ("0.6.0/node/state", 1, 1),
+        ("0.6.0/locked", 1, 1),
     ] {
         let directory = fixture("../..").join(name);
         let record = VaultRecord::load(&directory).expect("the release's file is read");

@@ -85,3 +85,30 @@ async fn hold_while_shared(channel: Arc<Channel>, link: InheritedLink) {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use super::{ArtiSettings, link_settings};
+
+    /// The texts are those of the release 0.6.0, whose links pass only if they are the same.
+    #[test]
+    fn the_link_settings_of_a_release_are_written_unchanged() {
+        let settings = |tables: &str, stacks, sources: &[Ipv4Addr]| {
+            let tables = tables.parse().expect("it is TOML");
+            let arti = ArtiSettings::check(&tables, "/srv/state".as_ref(), None);
+            link_settings(&arti.expect("it is right"), stacks, sources).expect("there is no proxy")
+        };
+        assert_eq!(
+            settings("", 1, &[]),
+            "version=1 stacks=1 sources= reachable=*:* single_onion=false"
+        );
+        let sources = [Ipv4Addr::new(192, 0, 2, 1), Ipv4Addr::new(192, 0, 2, 2)];
+        assert_eq!(
+            settings("path_rules.reachable_addrs = ['*:443', '[::]/0:9001']", 2, &sources),
+            "version=1 stacks=2 sources=192.0.2.1,192.0.2.2 reachable=*:443,[::]/0:9001 \
+             single_onion=false"
+        );
+    }
+}

@@ -12,6 +12,7 @@ use serde::de::DeserializeOwned;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 
 use super::{HandoverTerms, Reply, Succession, SuccessionError, SuccessorRequest, serve_handover};
+use crate::serving::request_line::RequestLine;
 use crate::{AdminError, InheritedService, Revocation};
 
 /// Remembers what is asked of it.
@@ -245,5 +246,21 @@ fn the_lines_of_a_release_are_read_and_written_unchanged() {
         r#"{"handover":"draining"}"#,
     ] {
         assert_unchanged::<Reply>(line);
+    }
+}
+
+/// The lines are those of the release 0.6.0, which may be the other process.
+#[test]
+fn the_first_line_of_each_connection_of_a_release_is_read_and_written_unchanged() {
+    for line in [
+        r#"{"command":"handover","links":"version=1"}"#,
+        r#"{"command":"inherit_services"}"#,
+        r#"{"command":"inherit_bound_services"}"#,
+        r#"{"command":"links"}"#,
+        r#"{"command":"controllers"}"#,
+        r#"{"command":"revocations"}"#,
+        r#"{"command":"visits"}"#,
+    ] {
+        assert_unchanged::<RequestLine>(line);
     }
 }
