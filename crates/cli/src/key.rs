@@ -134,7 +134,7 @@ pub(crate) enum KeySubcommand {
         #[arg(long, value_name = "N", default_value_t = 720, value_parser = value_parser!(u32)
             .range(0..=i64::from(PERIOD_MINUTES_MAX)))]
         offset_minutes: u32,
-        /// Seal them to this recipient (age1...); may be given several times
+        /// Seal them to this recipient (age1pq1... or age1...); may be given several times
         #[arg(long, value_name = "RECIPIENT")]
         recipient: Vec<String>,
     },
@@ -144,7 +144,7 @@ pub(crate) enum KeySubcommand {
         source: PathBuf,
         /// The file to make
         file: PathBuf,
-        /// Encrypt to this age recipient (age1...); may be given several times
+        /// Encrypt to this age recipient (age1pq1... or age1...); may be given several times
         #[arg(long, value_name = "RECIPIENT")]
         recipient: Vec<String>,
     },

@@ -25,8 +25,12 @@ pub const CREDENTIALS_FILE_BYTES_MAX: usize = 16 << 20;
 
 // Keys in files and in memory.
 
-/// Maximum size of a key file. The largest format, PKCS#8 version 2 in PEM, has about 200 bytes.
-pub const KEY_FILE_BYTES_MAX: usize = 4096;
+/// Maximum size of a key file, sealed or not, and of a file of identities. The largest plain
+/// format, PKCS#8 version 2 in PEM, has about 200 bytes. A post-quantum identity's file has 2 kB.
+pub const KEY_FILE_BYTES_MAX: usize = 64 << 10;
+/// The most bytes that sealing may add to a file. Each post-quantum recipient adds 1.6 kB.
+#[cfg(feature = "sealed")]
+pub(crate) const SEALING_BYTES_MAX: usize = KEY_FILE_BYTES_MAX - 1024;
 /// Bytes of the stack that are overwritten after work with a secret key. A test that derives the
 /// credentials of four periods finds no copy of a blinded key's nonce prefix in memory
 /// (`vault::tests::memory`). Without the overwriting it finds six.

@@ -1,5 +1,5 @@
 //! Sealed files: key files (a master key, or credentials that are derived from it) that are
-//! encrypted in the format of `age` (<https://age-encryption.org/v1>), to a passphrase or to X25519
+//! encrypted in the format of `age` (<https://age-encryption.org/v1>), to a passphrase or to
 //! recipients. `age` itself opens our files, and we open its files, binary and armored.
 //!
 //! [`seal`] encrypts a file. An [`Opener`] decrypts it, with the passphrase or the identities (the
@@ -16,35 +16,41 @@ use std::io::Write as _;
 
 use age::armor::ArmoredReader;
 use age::secrecy::{ExposeSecret as _, SecretString};
-use age::{DecryptError, Decryptor, Encryptor, IdentityFile, scrypt, x25519};
+use age::{DecryptError, Decryptor, EncryptError, Encryptor, IdentityFile, pq, scrypt, x25519};
 use rustbalance_types::redact::REDACTED;
 use rustbalance_types::secret;
 use zeroize::Zeroizing;
 
 use self::visible::visible;
 use crate::error::SealedError;
-use crate::limits::{PASSPHRASE_CHARS_MIN, SCRYPT_LOG_MAX, SCRYPT_LOG_NEW};
+use crate::limits::{PASSPHRASE_CHARS_MIN, SCRYPT_LOG_MAX, SCRYPT_LOG_NEW, SEALING_BYTES_MAX};
 use crate::scrypt_memory::in_turn;
 
 /// The passphrase or the recipients that a file is encrypted to.
 pub enum SealTo {
     /// A passphrase.
     Passphrase(Passphrase),
-    /// These public keys, `age1...`; at least one.
-    #[expect(deprecated, reason = "these are the keys that `age-keygen` makes")]
-    Recipients(Vec<x25519::Recipient>),
+    /// These public keys; at least one.
+    Recipients(Vec<Box<dyn age::Recipient + Send + Sync>>),
 }
 
 impl SealTo {
-    /// Parse the public keys of recipients.
+    /// Parse the public keys of recipients: post-quantum (`age1pq1...`) or X25519 (`age1...`).
     ///
     /// # Errors
     /// [`SealedError::Recipient`].
     pub fn recipients(keys: &[String]) -> Result<SealTo, SealedError> {
+        let recipients: Option<_> = keys.iter().map(|key| parse_recipient(key)).collect();
         // The error omits the text, which may be a secret key or a passphrase.
-        let invalid = |_| SealedError::Recipient(REDACTED.to_owned());
-        let parse = |key: &String| key.parse().map_err(invalid);
-        Ok(SealTo::Recipients(keys.iter().map(parse).collect::<Result<_, _>>()?))
+        recipients.map(SealTo::Recipients).ok_or(SealedError::Recipient(REDACTED.to_owned()))
+    }
+}
+
+#[expect(deprecated, reason = "`age-keygen` makes X25519 keys unless it is given `-pq`")]
+fn parse_recipient(key: &str) -> Option<Box<dyn age::Recipient + Send + Sync>> {
+    match key.parse::<pq::Recipient>() {
+        Ok(recipient) => Some(Box::new(recipient)),
+        Err(_) => Some(Box::new(key.parse::<x25519::Recipient>().ok()?)),
     }
 }
 
@@ -217,8 +223,9 @@ impl fmt::Debug for Opener {
 /// Seal a file.
 ///
 /// # Errors
-/// [`SealedError::Seal`], also for a passphrase that is too short or has several lines;
-/// [`SealedError::NoPassphrase`] for a passphrase without visible characters.
+/// [`SealedError::Seal`], also for a passphrase that is too short or has several lines, and for
+/// recipients that are too many or of both kinds; [`SealedError::NoPassphrase`] for a passphrase
+/// without visible characters.
 pub fn seal(contents: &[u8], to: &SealTo) -> Result<Vec<u8>, SealedError> {
     seal_at_cost(contents, to, SCRYPT_LOG_NEW)
 }
@@ -235,7 +242,7 @@ pub fn seal_at_cost(contents: &[u8], to: &SealTo, log_n: u8) -> Result<Vec<u8>, 
             vec![&scrypt_recipient]
         }
         SealTo::Recipients(recipients) => {
-            recipients.iter().map(|recipient| recipient as &dyn age::Recipient).collect()
+            recipients.iter().map(|recipient| &**recipient as &dyn age::Recipient).collect()
         }
     };
     let wrap_file_key = || Encryptor::with_recipients(recipients.into_iter());
@@ -243,11 +250,20 @@ pub fn seal_at_cost(contents: &[u8], to: &SealTo, log_n: u8) -> Result<Vec<u8>, 
         SealTo::Passphrase(_) => in_turn(log_n, wrap_file_key),
         SealTo::Recipients(_) => wrap_file_key(),
     };
-    let encryptor = encryptor.map_err(|error| failed(&error))?;
+    let encryptor = encryptor.map_err(|error| match error {
+        EncryptError::IncompatibleRecipients { .. } => failed(
+            &"a post-quantum recipient (age1pq1...) protects nothing beside another kind; give \
+              only one kind",
+        ),
+        error => failed(&error),
+    })?;
     let mut sealed = Vec::new();
     let mut writer = encryptor.wrap_output(&mut sealed).map_err(|error| failed(&error))?;
     writer.write_all(contents).map_err(|error| failed(&error))?;
     writer.finish().map_err(|error| failed(&error))?;
+    if sealed.len() > contents.len() + SEALING_BYTES_MAX {
+        return Err(failed(&"the file would be too large to open; give fewer recipients"));
+    }
     Ok(sealed)
 }
 

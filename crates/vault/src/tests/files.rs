@@ -195,7 +195,7 @@ fn what_is_no_key_file_is_refused() {
     write(&path("short"), &file[..50]);
     assert!(refusal(&path("short")).contains("96 bytes and this one has 50"));
     write(&path("long"), &vec![b'x'; KEY_FILE_BYTES_MAX + 5]);
-    assert!(refusal(&path("long")).contains("4101 bytes"));
+    assert!(refusal(&path("long")).contains("65541 bytes"));
     write(&path("binary"), &[b"-----BEGIN".as_slice(), &[0xff; 9]].concat());
     assert!(refusal(&path("binary")).contains("the PEM lines are damaged"));
 }

@@ -4,15 +4,17 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use age::secrecy::ExposeSecret as _;
 use rustbalance_types::clock;
 use rustbalance_types::testing::skipped;
 
 use super::private_directory;
 use crate::config::Unlock;
 use crate::error::SealedError;
+use crate::limits::KEY_FILE_BYTES_MAX;
 use crate::scrypt_memory::NoRoom;
 use crate::sealed::{Opener, Passphrase, SealTo, seal, seal_at_cost};
-use crate::unlock::{Found, KeySource, Unlocker};
+use crate::unlock::{Found, KeySource, Unlocker, opener};
 use crate::{KeyError, MasterKey, ServiceKeys, file};
 
 /// Little work, so that a test takes no second for each passphrase.
@@ -223,6 +225,49 @@ fn age_itself_opens_ours_and_we_open_its() {
     let other = Opener::from_bytes(&other).expect("it is an identity");
     let sealed = seal(b"our secret", &to).expect("it is sealed");
     assert_eq!(other.open(&sealed).map(|_| ()), Err(SealedError::NotForUs));
+}
+
+/// Returns so many post-quantum identities as `age-keygen -pq` writes them, and their recipients.
+fn post_quantum_keys(count: usize) -> (Vec<String>, Vec<String>) {
+    let generate = |_| {
+        let identity = age::pq::Identity::generate();
+        let (secret, recipient) = (identity.to_string(), identity.to_public().to_string());
+        (format!("# public key: {recipient}\n{}\n", secret.expose_secret()), recipient)
+    };
+    (0..count).map(generate).unzip()
+}
+
+/// Three such recipients, or two such identities, take more than 4 KiB.
+#[test]
+fn a_key_that_is_sealed_to_post_quantum_recipients_opens_with_their_identities() {
+    let directory = private_directory();
+    let (identities, recipients) = post_quantum_keys(5);
+    let key = MasterKey::generate().to_tor_file_bytes();
+    let to = SealTo::recipients(&recipients[..3]).expect("they are recipients");
+    let sealed = write(&directory.path().join("key"), &seal(&key, &to).expect("it is sealed"));
+    let open_with = |name: &str, identities: &[String]| {
+        let file = write(&directory.path().join(name), identities.concat().as_bytes());
+        let opener = opener(&Unlock::Identity(file), &sealed).expect("they are identities");
+        let (bytes, _) = file::read(&sealed, KEY_FILE_BYTES_MAX).expect("the file is not too long");
+        opener.expect("a file is named").open(&bytes).map(|opened| opened.to_vec())
+    };
+    assert_eq!(open_with("first", &identities[..1]), Ok(key.to_vec()));
+    assert_eq!(open_with("third and others", &identities[2..]), Ok(key.to_vec()));
+    assert_eq!(open_with("others", &identities[3..]), Err(SealedError::NotForUs));
+}
+
+#[test]
+fn recipients_of_both_kinds_or_too_many_are_refused() {
+    let (_, post_quantum) = post_quantum_keys(1);
+    let x25519 = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p".to_owned();
+    for (recipients, advice) in [
+        (vec![post_quantum[0].clone(), x25519], "give only one kind"),
+        (vec![post_quantum[0].clone(); 42], "give fewer recipients"),
+    ] {
+        let to = SealTo::recipients(&recipients).expect("they are recipients");
+        let error = seal(b"secret", &to).expect_err("it is refused").to_string();
+        assert!(error.contains(advice), "{error}");
+    }
 }
 
 /// The master key's scalar and prefix, in tor's form.
