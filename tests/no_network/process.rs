@@ -507,6 +507,26 @@ fn a_reload_during_the_start_does_not_tell_systemd_that_it_is_ready() {
 }
 
 #[test]
+fn a_service_manager_with_an_abstract_socket_is_notified() {
+    use std::os::linux::net::SocketAddrExt as _;
+    use std::os::unix::net::{SocketAddr, UnixDatagram};
+
+    let place = place("instances = 1");
+    // The place's path makes the name unique.
+    let name = place.path("notify").display().to_string();
+    let address = SocketAddr::from_abstract_name(&name).expect("the name is short");
+    let manager = UnixDatagram::bind_addr(&address).expect("it is free");
+    manager.set_read_timeout(Some(std::time::Duration::from_secs(60))).expect("it is open");
+    let mut command = place.command(&["run", "--config", "rustbalance.toml"]);
+    command.env("NOTIFY_SOCKET", format!("@{name}"));
+    let _process = Process::spawn(&place, command);
+    let mut message = [0; 4096];
+    let length = manager.recv(&mut message).expect("it is notified");
+    let message = String::from_utf8_lossy(&message[..length]);
+    assert!(message.starts_with("STATUS=") && message.ends_with('\n'), "{message}");
+}
+
+#[test]
 fn a_service_that_had_clients_becomes_public_only_by_the_operators_word() {
     let place = place("instances = 1\n[service.clients]\ndirectory = \"clients\"");
     drop(Process::start(&place));

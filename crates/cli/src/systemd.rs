@@ -14,6 +14,11 @@
 //!   still runs tasks. So if a core hangs, systemd restarts the whole process. A core that has
 //!   died does not hold the message back, because the process restarts that core itself.
 
+use std::ffi::OsStr;
+use std::io;
+use std::os::linux::net::SocketAddrExt as _;
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
 use rustbalance_node::{Progress, Running, binary};
@@ -164,7 +169,18 @@ pub(crate) fn hang_timeout() -> Duration {
 /// Sends states to systemd. A failure does not stop the service: systemd may be restarting or
 /// absent.
 fn send(states: &[NotifyState<'_>]) {
-    if let Err(error) = sd_notify::notify(states) {
+    let Some(socket) = std::env::var_os("NOTIFY_SOCKET") else { return };
+    if let Err(error) = send_to(&socket, states) {
         tracing::debug!("systemd cannot be told: {error}");
     }
+}
+
+/// `socket` is a path, or `@` and an abstract name. `sd_notify::notify` knows only paths.
+fn send_to(socket: &OsStr, states: &[NotifyState<'_>]) -> io::Result<()> {
+    let address = match socket.as_bytes().strip_prefix(b"@") {
+        Some(name) => SocketAddr::from_abstract_name(name)?,
+        None => SocketAddr::from_pathname(socket)?,
+    };
+    let message: String = states.iter().map(|state| format!("{state}\n")).collect();
+    UnixDatagram::unbound()?.send_to_addr(message.as_bytes(), &address).map(drop)
 }
