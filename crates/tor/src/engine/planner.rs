@@ -15,7 +15,7 @@ use tor_chanmgr::{ChanProvenance, ChannelUsage};
 use tor_guardmgr::{GuardMonitor, GuardStatus, VanguardMode};
 use tor_linkspec::{OwnedChanTarget, RelayIdSet, RelayIds};
 use tor_llcrypto::pk::ed25519::Ed25519Identity;
-use tor_netdir::{NetDir, Timeliness};
+use tor_netdir::{FamilyRules, NetDir, Timeliness};
 use tor_proto::channel::Channel;
 
 use super::StackPaths;
@@ -230,7 +230,10 @@ fn family(netdir: &NetDir, relay: &RelayIds) -> RelayIdSet {
     use tor_linkspec::HasRelayIds as _;
     let mut family: RelayIdSet = relay.identities().map(|identity| identity.to_owned()).collect();
     if let Some(listed) = netdir.by_ids(relay) {
-        family.extend(netdir.known_family_members(&listed).map(|member| *member.id()));
+        // `known_family_members` of arti 0.47 ignores family IDs, which have replaced the lists.
+        let (details, rules) = (listed.low_level_details(), FamilyRules::from(netdir.params()));
+        let members = netdir.relays().filter(|other| details.in_same_family(other, rules));
+        family.extend(members.map(|member| *member.id()));
     }
     family
 }
@@ -240,10 +243,28 @@ mod tests {
     use std::sync::Arc;
 
     use rustbalance_types::clock;
-    use tor_netdir::testnet::construct_netdir;
+    use tor_netdir::testnet::{construct_custom_netdir, construct_netdir};
+    use tor_netdoc::types::family::RelayFamilyId;
 
-    use super::{RelayClasses, StemKind, StemNeeds};
+    use super::{Ed25519Identity, RelayClasses, RelayIds, StemKind, StemNeeds, family};
     use crate::classes::ClassRecord;
+
+    /// In arti's test network, relays 4 and 5 list each other as their family.
+    #[test]
+    fn the_family_of_a_point_has_the_relays_with_its_family_id() {
+        let netdir = construct_custom_netdir(|number, relay, _| {
+            if [4, 20].contains(&number) {
+                relay.md.add_family_id(RelayFamilyId::Ed25519([99; 32].into()));
+            }
+        });
+        let netdir = netdir.expect("arti makes its test network").unwrap_if_sufficient();
+        let netdir = netdir.expect("every relay has a microdescriptor");
+        let point = RelayIds::builder().ed_identity([4; 32].into()).build();
+        let family = family(&netdir, &point.expect("one identity suffices"));
+        let members =
+            (0..40).filter(|number| family.contains(&Ed25519Identity::from([*number; 32])));
+        assert_eq!(Vec::from_iter(members), [4, 5, 20]);
+    }
 
     #[test]
     fn only_stems_for_clients_are_weighted_and_only_with_the_setting() {
