@@ -1,6 +1,7 @@
 //! The real binary on a generated directory in its cache. Every relay is a closed port of loopback.
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use arti_client::config::dir::NetworkConfig;
@@ -155,17 +156,22 @@ fn default_network() -> NetworkConfig {
     settings.config().dir_mgr_config().expect("the defaults are complete").network
 }
 
+/// Fails with an arti whose own list of authorities is newer than ours.
 #[test]
-fn the_default_network_is_that_of_arti_without_the_withdrawn_authority() {
-    let ours = default_network();
-    let mut expected = NetworkConfig::default().authorities().v3idents().clone();
-    expected.retain(|key| key.as_hex_upper() != "27102BC123E7AF1D4741AE047E160C91ADC76B21");
-    assert_eq!(expected.len(), 8);
-    assert_eq!(*ours.authorities().v3idents(), expected);
-    assert_eq!(ours.fallback_caches(), NetworkConfig::default().fallback_caches());
+fn the_default_network_has_sekhmet_for_bastet() {
+    let identities = |network: &NetworkConfig| {
+        BTreeSet::from_iter(network.authorities().v3idents().iter().map(|key| key.as_hex_upper()))
+    };
+    let (ours, artis) = (default_network(), NetworkConfig::default());
+    let mut expected = identities(&artis);
+    assert!(expected.remove("27102BC123E7AF1D4741AE047E160C91ADC76B21"), "bastet");
+    assert!(expected.insert("E30CF7B3DFA63FBDC5FC9E46EC75C543AB6D7403".to_owned()), "sekhmet");
+    assert_eq!(identities(&ours), expected);
+    assert_eq!(ours.authorities().v3idents().len(), 9);
+    assert_eq!(ours.fallback_caches(), artis.fallback_caches());
 }
 
-/// Five of today's eight keys have signed it, and five are needed.
+/// Five of today's nine keys have signed it, and five are needed.
 #[test]
 fn the_default_authorities_verify_the_consensus_of_2019() {
     let Some(folder) = folder_of_2019() else { return };
@@ -173,5 +179,5 @@ fn the_default_authorities_verify_the_consensus_of_2019() {
     let network = default_network();
     let authorities = network.authorities().v3idents();
     assert!(directory.is_signed_by(authorities));
-    assert!(!directory.is_signed_by(&[&authorities[..4], &[[0; 20].into(); 4]].concat()));
+    assert!(!directory.is_signed_by(&[&authorities[..4], &[[0; 20].into(); 5]].concat()));
 }

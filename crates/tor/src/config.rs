@@ -10,7 +10,7 @@
 //! * arti keeps trying to download a directory, however often that fails.
 //! * The circuit build timeout is fixed. If arti learned the timeout from build times, it would
 //!   give up guards under load.
-//! * Directory authorities whose keys were withdrawn are left out.
+//! * The directory authorities are those of a later arti.
 //!
 //! Keys that only arti's SOCKS client reads are accepted. `without_effect` returns a message for
 //! each of them.
