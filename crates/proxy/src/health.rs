@@ -115,6 +115,10 @@ pub async fn watch(proxy: Weak<ServiceProxy>) {
     if proxy.upgrade().is_none_or(|proxy| proxy.has_health_task.swap(true, Ordering::Relaxed)) {
         return;
     }
+    rustbalance_runtime::supervised("health checks", || follow_backends(&proxy)).await;
+}
+
+async fn follow_backends(proxy: &Weak<ServiceProxy>) {
     loop {
         let Some(current) = proxy.upgrade() else { return };
         let mut changed = current.backends_changed.subscribe();

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use rustbalance_types::sync::RwLock;
 
-use crate::executor::{self, RunQueue};
+use crate::executor::{self, RunQueue, TaskPanics};
 use crate::lag::Lag;
 use crate::ring;
 
@@ -68,6 +68,11 @@ impl CoreHandle {
     /// Returns the number of live tasks on the core.
     pub fn tasks(&self) -> usize {
         self.queue.len()
+    }
+
+    /// Returns the record of the panics of the core's tasks.
+    pub fn task_panics(&self) -> TaskPanics {
+        *self.queue.panics.lock()
     }
 
     /// For how long a data core has had work so far, whether or not it had a CPU.

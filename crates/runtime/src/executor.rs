@@ -30,7 +30,7 @@ use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering, fence};
+use std::sync::atomic::{AtomicBool, Ordering, fence};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Waker};
 
@@ -60,14 +60,26 @@ pub(crate) struct RunQueue {
     /// A waker of every live task, for dropping the tasks at shutdown; `None` once the core has
     /// ended.
     tasks: Mutex<Option<Slab<Waker>>>,
-    panics: AtomicU64,
+    /// Written by the core, and read for the status.
+    pub(crate) panics: Mutex<TaskPanics>,
     /// Whether the core was recently short of CPU time or memory. Only set on a data core.
     pub(crate) busy: BusyFlag,
 }
 
+/// The panics of one core's tasks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TaskPanics {
+    /// Panics of [supervised](crate::supervised) tasks, which were started again.
+    pub restarted_total: u64,
+    /// The name of the last such task.
+    pub last_restarted: Option<&'static str>,
+    /// Panics of other tasks, which have ended.
+    pub ended_total: u64,
+}
+
 impl std::fmt::Debug for RunQueue {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("RunQueue").field("panics", &self.panics).finish_non_exhaustive()
+        f.debug_struct("RunQueue").field("panics", &*self.panics.lock()).finish_non_exhaustive()
     }
 }
 
@@ -209,11 +221,6 @@ impl RunQueue {
             runner.wake_by_ref();
         }
     }
-
-    #[cfg(test)]
-    fn panics(&self) -> u64 {
-        self.panics.load(Ordering::Relaxed)
-    }
 }
 
 /// Returns the next ready task: from the local queue, or else from the remote queue.
@@ -272,7 +279,7 @@ fn run_ready_tasks(queue: &RunQueue) -> bool {
     for _ in 0..limits::RUNNER_BATCH_TASKS {
         let Some(runnable) = next_ready(queue) else { return true };
         if std::panic::catch_unwind(AssertUnwindSafe(|| runnable.run())).is_err() {
-            queue.panics.fetch_add(1, Ordering::Relaxed);
+            queue.panics.lock().ended_total += 1;
             if let Some(repeat_note) = PANICS.allow() {
                 tracing::error!("a task of this core panicked; the others go on{repeat_note}");
             }

@@ -44,6 +44,7 @@ pub mod ring;
 pub mod socket_memory;
 pub mod socket_origin;
 pub mod spare;
+mod supervisor;
 pub mod tcp_info;
 #[cfg(any(test, feature = "fault-injection"))]
 pub mod testing;
@@ -58,4 +59,5 @@ pub use self::executor::spawn;
 pub use self::look_up::LookUpCounts;
 pub use self::mailbox::{Full, Mailbox};
 pub use self::ring::io_kind::Io;
+pub use self::supervisor::supervised;
 pub use self::time::{Sleep, sleep, sleep_aligned, sleep_until, timeout};

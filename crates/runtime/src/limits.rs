@@ -167,6 +167,12 @@ pub(crate) const RUNNER_BATCH_TASKS: u32 = 61;
 /// How often the control core measures each core's lag: how long a task waits before it runs.
 pub(crate) const LAG_POLL_MS: u64 = 1000;
 
+/// The pause before a task that has panicked is started again. It doubles with each further panic.
+pub(crate) const TASK_PAUSE_MS_MIN: u64 = 250;
+/// The longest such pause. A task that has run for longer gets the shortest pause again.
+pub(crate) const TASK_PAUSE_MS_MAX: u64 = 60_000;
+
+const _: () = assert!(TASK_PAUSE_MS_MIN < TASK_PAUSE_MS_MAX);
 const _: () = assert!(RING_BUFFERS.is_power_of_two());
 const _: () = assert!(RING_SHORT_BUFFERS.is_power_of_two());
 const _: () = assert!(SOCKET_RECEIVED_BYTES_SHORT >= RING_BUFFER_BYTES);

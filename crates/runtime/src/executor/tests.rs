@@ -73,7 +73,7 @@ fn a_task_that_panics_takes_no_other_along() {
         told.await.expect("the second task runs");
         current_queue().expect("a core has a queue")
     });
-    assert_eq!(queue.panics(), 1);
+    assert_eq!(queue.panics.lock().ended_total, 1);
 }
 
 #[test]
