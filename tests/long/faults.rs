@@ -228,14 +228,9 @@ fn with_a_full_disk_the_next_time_period_is_published_as_well() {
     served_again(&client, &service, 60);
 
     // With room again, what the next process begins with is kept up to date.
-    let cache = format!("rustbalance-directory-{}-", service.status()["pid"]);
-    let is_in_memory = || {
-        let mut all = std::fs::read_dir("/dev/shm").expect("it is there").flatten();
-        all.any(|one| one.file_name().to_string_lossy().starts_with(&cache))
-    };
-    assert!(is_in_memory());
+    let on_disk = "the Tor directory is on the disk again";
+    assert!(!service.log().contains(on_disk), "{}", service.log());
     std::fs::remove_file(filling).expect("it is there");
-    wait_until("the directory is on the disk", 200, || (!is_in_memory()).then_some(()))
-        .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
+    service.wait_for_log(on_disk, 200);
     served_again(&client, &service, 60);
 }

@@ -119,6 +119,37 @@ fn a_cache_that_arti_cannot_open_or_load_is_thrown_away() {
     }
 }
 
+/// Release 0.6.0 has stored such a consensus as *pending*, and has never removed it.
+#[test]
+fn a_cache_with_a_forged_consensus_opens_and_loses_it() {
+    let directory = Directory::generate(100, clock::wall(), PROTOCOLS);
+    let (before, after) = directory.consensus.split_once("valid-until ").expect("it has the line");
+    for day in ["2099-12-31", "9999-12-27"] {
+        let place = place(&directory, 1);
+        let forged = place.path("state/arti/cache/dir_blobs/forged");
+        std::fs::copy(forged.with_file_name("consensus"), &forged).expect("the place is writable");
+        std::fs::write(&forged, format!("{before}valid-until {day}{}", &after[day.len()..]))
+            .expect("the place is writable");
+        let database = database(&place.path("state"));
+        let rows = format!(
+            "INSERT INTO ExtDocs
+                 VALUES ('sha3-256-00', datetime(), '{day}', 'con_microdesc', 'forged');
+             INSERT INTO Consensuses SELECT valid_after, fresh_until, '{day} 00:00:00.0+00:00',
+                 flavor, 1, '00', 'sha3-256-00' FROM Consensuses"
+        );
+        database.execute_batch(&rows).expect("these are arti's tables");
+        let mut process = Process::start(&place);
+        process.wait_for("it uses the true consensus", |process| {
+            process.status()?["consensus"]["age_s"].as_u64()
+        });
+        let query =
+            "SELECT group_concat(filename), (SELECT count(*) FROM Consensuses) FROM ExtDocs";
+        let left: (String, u32) = database.query_row(query, [], |row| row.try_into()).expect("SQL");
+        assert_eq!(left, ("consensus".to_owned(), 1));
+        assert!(!forged.exists() && !process.read("err").contains("fetched again"));
+    }
+}
+
 #[test]
 fn a_recommended_subprotocol_that_is_missing_is_a_warning() {
     let protocols = PROTOCOLS.replace("Link=4-5 ", "Link=4-5,60 ");

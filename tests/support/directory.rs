@@ -41,11 +41,26 @@ pub const QUEUE_CELLS: u32 = 900;
 /// The documents of a directory.
 pub struct Directory {
     /// The consensus.
-    consensus: String,
+    pub consensus: String,
     /// The authorities' certificates.
-    certificates: Vec<String>,
+    pub certificates: Vec<String>,
     /// The microdescriptors.
     pub microdescs: Vec<String>,
+}
+
+/// The keys of a directory authority.
+pub struct Authority {
+    identity: KeyPair,
+    signing: KeyPair,
+}
+
+impl Authority {
+    /// The same keys for the same `seed`.
+    pub fn new(seed: u64) -> Authority {
+        let mut rng = StdRng::seed_from_u64(seed);
+        let mut key = || KeyPair::generate(&mut rng).expect("a key can be made");
+        Authority { identity: key(), signing: key() }
+    }
 }
 
 /// The folder that `RUSTBALANCE_TEST_DIRECTORY` names: C tor's `cached-*` files of 2019-12-15, and
@@ -76,10 +91,16 @@ impl Directory {
     /// So many relays, with the public network's parts of guards, HSDirs and IPv6 addresses. The
     /// consensus is that of the hour of `now`, and has these lines of `protocols`.
     pub fn generate(relays: usize, now: SystemTime, protocols: &str) -> Directory {
-        let mut rng = StdRng::seed_from_u64(1);
-        let mut key = || KeyPair::generate(&mut rng).expect("a key can be made");
-        let (identity, signing) = (key(), key());
-        let (authority, signer) = (fingerprint(&identity), fingerprint(&signing));
+        Directory::signed_by(&[Authority::new(1)], relays, now, protocols)
+    }
+
+    /// As [`Directory::generate`], with these authorities.
+    pub fn signed_by(
+        authorities: &[Authority],
+        relays: usize,
+        now: SystemTime,
+        protocols: &str,
+    ) -> Directory {
         let hours =
             now.duration_since(SystemTime::UNIX_EPOCH).expect("it is later").as_secs() / 3600;
         let [after, fresh, until] = [0, 1, 3].map(|more| date(hours + more));
@@ -90,17 +111,28 @@ impl Directory {
              known-flags Exit Fast Guard HSDir Running Stable V2Dir Valid\n{protocols}\
              params circ_max_cell_queue_size_out={QUEUE_CELLS} guard-n-primary-guards-to-use=2 \
              hsdir_spread_store=4\n\
-             shared-rand-previous-value 1 {previous}\nshared-rand-current-value 1 {current}\n\
-             dir-source test {authority} 127.0.0.1 127.0.0.1 1 1\ncontact none\n\
-             vote-digest {authority}\n"
+             shared-rand-previous-value 1 {previous}\nshared-rand-current-value 1 {current}\n"
         );
+        for authority in authorities.iter().map(|authority| fingerprint(&authority.identity)) {
+            let _ = write!(
+                consensus,
+                "dir-source test {authority} 127.0.0.1 127.0.0.1 1 1\ncontact none\n\
+                 vote-digest {authority}\n"
+            );
+        }
         let mut relays = generate(relays);
         consensus.push_str(&router_statuses(&mut relays));
         let microdescs = relays.into_iter().map(|relay| relay.microdesc).collect();
-        consensus.push_str("directory-footer\ndirectory-signature ");
-        let signature = sign(&signing, "SIGNATURE", &Sha256::digest(&consensus));
-        let _ = write!(consensus, "sha256 {authority} {signer}\n{signature}");
-        let certificates = vec![certificate(&identity, &signing, hours)];
+        consensus.push_str("directory-footer\n");
+        let digest = Sha256::digest(format!("{consensus}directory-signature "));
+        let mut certificates = Vec::new();
+        for Authority { identity, signing } in authorities {
+            let (authority, signer) = (fingerprint(identity), fingerprint(signing));
+            let signature = sign(signing, "SIGNATURE", &digest);
+            let _ =
+                write!(consensus, "directory-signature sha256 {authority} {signer}\n{signature}");
+            certificates.push(certificate(identity, signing, hours));
+        }
         Directory { consensus, certificates, microdescs }
     }
 

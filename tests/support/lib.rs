@@ -15,6 +15,7 @@ pub mod embedded;
 pub mod far;
 pub mod instances;
 pub mod introducer;
+pub mod lies;
 pub mod machine;
 pub mod manual;
 pub mod named;

@@ -47,6 +47,16 @@ pub(crate) struct Point {
     pub service: HsNtorServiceInfo,
 }
 
+/// A directory cache's false answer.
+#[derive(serde::Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Lie {
+    /// The consensus with another day in `valid-until`, and so without a valid signature.
+    ValidUntil(String),
+    /// So many empty lines in place of microdescriptors.
+    EmptyLines(usize),
+}
+
 /// All documents.
 pub(crate) struct Directory {
     pub relays: Vec<Relay>,
@@ -55,6 +65,9 @@ pub(crate) struct Directory {
     authority: String,
     certificate: String,
     consensus: String,
+    signing: KeyPair,
+    /// Is sent in place of the next answer of its kind.
+    pub lie: Option<Lie>,
     /// By their digests, in base64.
     microdescriptors: HashMap<String, String>,
     /// The last that was uploaded for each blinded key, in base64.
@@ -76,15 +89,14 @@ impl Directory {
             }));
         let mut rng = rand::rng();
         let (identity, signing) = (KeyPair::generate(&mut rng)?, KeyPair::generate(&mut rng)?);
-        let (authority, signer) = (fingerprint(&identity), fingerprint(&signing));
+        let authority = fingerprint(&identity);
         let hours = SystemTime::UNIX_EPOCH.elapsed()?.as_secs() / HOUR.as_secs();
         let valid_after = SystemTime::UNIX_EPOCH + HOUR * u32::try_from(hours)?;
-        let [after, fresh, until] =
-            [0, FRESH_HOURS, 3 * FRESH_HOURS].map(|hours| date(valid_after + HOUR * hours));
+        let lifetime = lifetime(valid_after);
         let [previous, current] = [1, 2].map(|byte| STANDARD.encode([byte; 32]));
         let mut consensus = format!(
             "network-status-version 3 microdesc\nvote-status consensus\nconsensus-method 35\n\
-             valid-after {after}\nfresh-until {fresh}\nvalid-until {until}\nvoting-delay 300 300\n\
+             {lifetime}voting-delay 300 300\n\
              known-flags Exit Fast Guard HSDir Running Stable V2Dir Valid\nparams {parameters}\n\
              shared-rand-previous-value 1 {previous}\nshared-rand-current-value 1 {current}\n\
              dir-source far {authority} 127.0.0.1 127.0.0.1 1 1\ncontact none\n\
@@ -97,8 +109,7 @@ impl Directory {
             "directory-footer\nbandwidth-weights Wbd=10000 Wdb=10000 Wed=10000 Wgd=10000 \
              Wmd=10000\ndirectory-signature ",
         );
-        let signature = pem("SIGNATURE", &signing.sign(&Sha256::digest(&consensus))?);
-        write!(consensus, "sha256 {authority} {signer}\n{signature}")?;
+        sign(&mut consensus, &authority, &signing)?;
         Ok(Directory {
             relays,
             onion_keys,
@@ -106,10 +117,22 @@ impl Directory {
             authority,
             certificate: certificate(&identity, &signing, valid_after)?,
             consensus,
+            signing,
+            lie: None,
             microdescriptors,
             descriptors: HashMap::new(),
             uploads: 0,
         })
+    }
+
+    /// Replace the consensus by one that is `age_hours` old.
+    pub(crate) fn date_consensus(&mut self, age_hours: u32) -> Result<()> {
+        let hours = SystemTime::UNIX_EPOCH.elapsed()?.as_secs() / HOUR.as_secs();
+        let valid_after = SystemTime::UNIX_EPOCH + HOUR * u32::try_from(hours)? - HOUR * age_hours;
+        let (signed, _) = self.consensus.rsplit_once("sha256 ").context("it is signed")?;
+        self.consensus = signed.replace(&lifetime(self.valid_after), &lifetime(valid_after));
+        self.valid_after = valid_after;
+        sign(&mut self.consensus, &self.authority, &self.signing)
     }
 
     /// The `[arti]` tables of a service that knows this network and no other.
@@ -174,10 +197,21 @@ impl Directory {
     fn document(&mut self, path: &str, body: &str) -> Option<String> {
         let path = path.trim_end_matches(".z");
         if path.starts_with("/tor/status-vote/current/consensus-microdesc") {
-            Some(self.consensus.clone())
+            let Some(Lie::ValidUntil(day)) =
+                self.lie.take_if(|it| matches!(it, Lie::ValidUntil(_)))
+            else {
+                return Some(self.consensus.clone());
+            };
+            let (before, after) = self.consensus.split_once("valid-until ")?;
+            Some(format!("{before}valid-until {day} {}", after.split_once(' ')?.1))
         } else if path.starts_with("/tor/keys/") {
             Some(self.certificate.clone())
         } else if let Some(digests) = path.strip_prefix("/tor/micro/d/") {
+            if let Some(Lie::EmptyLines(lines)) =
+                self.lie.take_if(|it| matches!(it, Lie::EmptyLines(_)))
+            {
+                return Some("\n".repeat(lines));
+            }
             digests.split('-').map(|one| self.microdescriptors.get(one).cloned()).collect()
         } else if path == "/tor/hs/3/publish" {
             let lines = body.lines().skip_while(|line| !line.starts_with('-')).skip(1);
@@ -191,6 +225,19 @@ impl Directory {
             self.descriptors.get(path.strip_prefix("/tor/hs/3/")?).cloned()
         }
     }
+}
+
+/// The three lines with a consensus's times.
+fn lifetime(valid_after: SystemTime) -> String {
+    let [after, fresh, until] =
+        [0, FRESH_HOURS, 3 * FRESH_HOURS].map(|hours| date(valid_after + HOUR * hours));
+    format!("valid-after {after}\nfresh-until {fresh}\nvalid-until {until}\n")
+}
+
+/// Add the signature to a consensus that ends with `directory-signature `.
+fn sign(consensus: &mut String, authority: &str, signing: &KeyPair) -> Result<()> {
+    let signature = pem("SIGNATURE", &signing.sign(&Sha256::digest(&*consensus))?);
+    Ok(write!(consensus, "sha256 {authority} {}\n{signature}", fingerprint(signing))?)
 }
 
 /// Returns a relay's bandwidth in kB/s. The relays' are spread as those of the public network's

@@ -29,6 +29,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use self::backend::Content;
+use self::directory::Lie;
 use self::network::{FloodPlan, Network};
 use self::user::{Request, SlowPath};
 
@@ -62,6 +63,8 @@ enum Command {
     Flood(FloodPlan),
     /// Measure one X25519 agreement.
     Agreement { ms: u64 },
+    /// Serve a consensus of this age from now on, and tell one `lie`.
+    Directory { age_hours: u32, lie: Option<Lie> },
 }
 
 fn main() -> ExitCode {
@@ -143,6 +146,10 @@ fn run(network: &mut Network, line: &str) -> Result<Value> {
         Command::Agreement { ms } => {
             let time = flood::agreement_time(Duration::from_millis(ms));
             return Ok(json!({ "us": time.as_secs_f64() * 1e6 }));
+        }
+        Command::Directory { age_hours, lie } => {
+            network.directory.date_consensus(age_hours)?;
+            network.directory.lie = lie;
         }
         Command::Leave { keep } => network.leave(keep),
         Command::Floor { ms } => return floor::measure(Duration::from_millis(ms)),

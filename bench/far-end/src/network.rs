@@ -45,7 +45,7 @@ pub(crate) struct Network {
     /// One for each relay of the directory.
     listeners: Vec<TcpListener>,
     tls: Tls,
-    directory: Directory,
+    pub directory: Directory,
     links: Slab<Link>,
     /// Links that may have bytes to read.
     ready: VecDeque<usize>,

@@ -1,5 +1,8 @@
 //! The far end and the real binary exchange bytes, and the far end notices a wrong one.
 
+#[path = "service/lying_cache.rs"]
+mod lying_cache;
+
 use std::io::{BufRead as _, BufReader, Lines, Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::path::Path;

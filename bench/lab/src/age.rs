@@ -39,21 +39,23 @@ impl DirectoryCache {
         DirectoryCache(state_dir.join("arti/cache"))
     }
 
-    /// Move the date at which each microdescriptor was last listed. arti applies its expiry with
-    /// the next consensus.
+    /// Move the date at which each microdescriptor was last listed. The service deletes old
+    /// ones with the next consensus.
     ///
     /// # Errors
     /// When the cache cannot be written.
     pub fn age(&self, days: u64) -> Result<()> {
-        self.set_last_listed(&format!("datetime(last_listed, '-{days} days')"))
+        self.change(&format!(
+            "UPDATE Microdescs SET last_listed = datetime(last_listed, '-{days} days')"
+        ))
     }
 
-    /// Date all microdescriptors as if nothing had renewed their dates for `days`.
+    /// Delete all microdescriptors.
     ///
     /// # Errors
     /// When the cache cannot be written.
-    pub fn neglect(&self, days: u64) -> Result<()> {
-        self.set_last_listed(&format!("datetime('now', '-{days} days')"))
+    pub fn lose_microdescriptors(&self) -> Result<()> {
+        self.change("DELETE FROM Microdescs")
     }
 
     /// Returns the number of microdescriptors.
@@ -75,9 +77,8 @@ impl DirectoryCache {
         Ok(files)
     }
 
-    fn set_last_listed(&self, date: &str) -> Result<()> {
-        let update = format!("BEGIN EXCLUSIVE; UPDATE Microdescs SET last_listed = {date}; COMMIT");
-        Ok(self.open()?.execute_batch(&update)?)
+    fn change(&self, statement: &str) -> Result<()> {
+        Ok(self.open()?.execute_batch(&format!("BEGIN EXCLUSIVE; {statement}; COMMIT"))?)
     }
 
     fn open(&self) -> Result<Connection> {

@@ -34,11 +34,11 @@ pub(crate) const ADMIN_SOCKET_DEFAULT: &str = "admin.sock";
 
 /// The default log filter: RustBalance from `info` up, and arti from `warn` up.
 ///
-/// Three parts of arti log only errors. `tor_netdir` would warn every second on small networks.
-/// `tor_circmgr::mgr` and `tor_dirmgr::bootstrap` would warn at each attempt while the network is
-/// down, and RustBalance reports that outage itself.
+/// Two parts of arti log only errors. `tor_netdir` would warn every second on small networks.
+/// `tor_circmgr::mgr` would warn at each attempt while the network is down, and RustBalance reports
+/// that outage itself.
 pub(crate) const LOG_LEVEL_DEFAULT: &str =
-    "warn,rustbalance=info,tor_netdir=error,tor_circmgr::mgr=error,tor_dirmgr::bootstrap=error";
+    "warn,rustbalance=info,tor_netdir=error,tor_circmgr::mgr=error";
 
 /// Whether the table `[arti]` has the links to relays go through a proxy.
 pub(crate) fn has_proxy(arti: &toml::Table) -> bool {

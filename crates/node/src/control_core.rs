@@ -4,6 +4,9 @@
 //!
 //! The control core cannot stall the data cores: it shares queues and atomics with them, but no
 //! lock that is held across an await.
+//!
+//! Each lasting task is [`supervised`], so its panic ends neither it nor the process. The exception
+//! is the life cycle: a step of a start, an upgrade or a drain cannot be repeated.
 
 mod add_onion;
 pub(crate) mod calls;
@@ -25,7 +28,7 @@ use crate::services::clients;
 use crate::services::registry::ServiceShared;
 use futures::FutureExt as _;
 use futures::future::{LocalBoxFuture, maybe_done};
-use rustbalance_runtime::{self as runtime, CoreId, Driver, pinning};
+use rustbalance_runtime::{self as runtime, CoreId, Driver, pinning, supervised};
 use rustbalance_tor::limits::NETWORK_RETRY_SECONDS;
 use rustbalance_tor::{TorStack, protocols};
 use rustbalance_types::clock;
@@ -120,7 +123,8 @@ impl ControlCore {
             () = lifecycle.wait_until(|state| !state.is_serving()) => return Ok(()),
         }
         // The socket stays until the state is stored: it shows that this process still runs.
-        let mut admin_socket = self.admin_handler.serve().boxed_local();
+        let mut admin_socket =
+            supervised("admin socket", || self.admin_handler.serve()).boxed_local();
         let mut tasks = self.run_tasks(start_steps, &mut admin_socket, calls).boxed_local();
         if self.process.uses_tor {
             tokio::select! {
@@ -146,27 +150,30 @@ impl ControlCore {
     ) -> Result<(), String> {
         let ProcessContext { components, lifecycle, progress, .. } = &*self.process;
         let Components { cores, registry, cluster, hydra, turbo, .. } = components;
-        let owns_dir = lifecycle.state_dir_ownership();
-        let follow_services =
-            progress::follow_services(progress, components, self.process.is_node(), owns_dir);
+        let follow_services = supervised("readiness", || {
+            let owns_dir = lifecycle.state_dir_ownership();
+            progress::follow_services(progress, components, self.process.is_node(), owns_dir)
+        });
+        let probes = supervised("probes", || self.commands.run_probes());
+        let handler = &self.admin_handler;
         let as_owner = async {
             lifecycle.wait_until(LifecycleMachine::owns_state_dir).await;
             cluster.start_membership(lifecycle.state().is_successor());
             tokio::join!(
-                cluster.run(registry, hydra),
+                supervised("cluster reports", || cluster.run(registry, hydra)),
                 calls.serve(Arc::clone(&self.commands) as _)
             );
         };
         tokio::select! {
             error = start_steps => Err(error),
             () = follow_services => Ok(()),
-            () = turbo.run() => Ok(()),
+            () = supervised("turbo", || turbo.run()) => Ok(()),
             () = as_owner => Ok(()),
-            () = cores.group.watch_lag() => Ok(()),
+            () = supervised("lag of cores", || cores.group.watch_lag()) => Ok(()),
             error = runtime::when_woken(admin_socket) => Err(error),
-            () = runtime::when_woken(self.commands.run_probes()) => Ok(()),
-            () = self.admin_handler.serve_onionbalance() => Ok(()),
-            () = self.admin_handler.serve_dashboard() => Ok(()),
+            () = runtime::when_woken(probes) => Ok(()),
+            () = supervised("OnionBalance socket", || handler.serve_onionbalance()) => Ok(()),
+            () = supervised("dashboard", || handler.serve_dashboard()) => Ok(()),
             () = runtime::when_woken(self.process.drain()) => Ok(()),
         }
     }
@@ -198,9 +205,12 @@ impl ControlCore {
             .map_err(|error| error.to_string())?;
         let owns_dir = || lifecycle.state_dir_ownership();
         // Start and stop managed C tor daemons when the operator changes their number.
-        let follow_daemon_count = turbo.follow_daemons(listeners);
+        let follow_daemon_count =
+            supervised("number of daemons", || turbo.follow_daemons(listeners));
         let (end_daemons, daemons_end) = watch::channel(false);
-        let daemons = daemons.run(&stack, owns_dir(), components.command.clone(), daemons_end);
+        let daemons = supervised("daemons", || {
+            daemons.run(&stack, owns_dir(), components.command.clone(), daemons_end.clone())
+        });
         let mut daemons = std::pin::pin!(maybe_done(daemons));
         let run_daemons = async {
             let end_early = async {
@@ -210,13 +220,17 @@ impl ControlCore {
             tokio::join!(daemons.as_mut(), end_early, pending::<()>());
         };
         let note_protocols = |missing| components.bootstrap.note_protocols(missing);
+        let protocols = supervised("subprotocols", || stack.watch_protocols(note_protocols));
+        let keep_link_ports =
+            supervised("link ports", || link_ports::keep(state_dir.path(), owns_dir()));
+        let quota = stack.queue_quota();
         let ended = tokio::select! {
             ended = self.publish(Arc::clone(&stack)) => ended,
             ended = other_tasks => ended,
-            error = stack.watch_protocols(note_protocols) => Err(error.to_string()),
-            () = memory.watch(registry, listeners, cores, stack.queue_quota()) => Ok(()),
-            () = outages::watch(registry, cores, stacks) => Ok(()),
-            () = link_ports::keep(state_dir.path(), owns_dir()) => Ok(()),
+            error = protocols => Err(error.to_string()),
+            () = supervised("memory", || memory.watch(registry, listeners, cores, quota)) => Ok(()),
+            () = supervised("outages", || outages::watch(registry, cores, stacks)) => Ok(()),
+            () = keep_link_ports => Ok(()),
             () = follow_daemon_count => Ok(()),
             () = run_daemons => Ok(()),
         };
@@ -233,30 +247,40 @@ impl ControlCore {
     /// Spawn the tasks that need no Tor directory.
     fn spawn_tasks_without_tor(&self) {
         self.watch_backends();
-        self.watch_deadlines();
-        self.repeat_failed_writes();
-        let Components { hostname_files, registry, .. } = self.process.components.clone();
-        runtime::spawn(async move { hostname_files.run(&registry).await });
-        let components = self.process.components.clone();
-        let recent = Arc::clone(&components.recent);
-        runtime::spawn(recent.watch(move || crate::status::full_status(&components)));
-        let components = self.process.components.clone();
-        runtime::spawn(async move {
+        self.spawn_supervised("deadlines", watch_deadlines);
+        self.spawn_supervised("failed writes", repeat_failed_writes);
+        self.spawn_supervised("hostname files", |components| async move {
+            components.hostname_files.run(&components.registry).await;
+        });
+        self.spawn_supervised("recent figures", |components| {
+            Arc::clone(&components.recent).watch(move || crate::status::full_status(&components))
+        });
+        self.spawn_supervised("bottleneck", |components| async move {
             components.bottleneck.run(|| crate::status::observe(&components)).await;
         });
-        let components = self.process.components.clone();
-        runtime::spawn(async move {
+        self.spawn_supervised("events", |components| async move {
             let status = || crate::status::full_status(&components);
             components.events.run(status, || components.cluster.roulette().level).await;
         });
         if self.process.config.control.listen.is_some() {
             let log_book = self.process.log_book.clone();
-            runtime::spawn(control_port::send_events(self.process.components.clone(), log_book));
+            self.spawn_supervised("control port's events", move |components| {
+                control_port::send_events(components, log_book.clone())
+            });
         }
         runtime::spawn(control_port::serve(ControlledProcess {
             process: Arc::clone(&self.process),
             commands: Arc::clone(&self.commands),
         }));
+    }
+
+    fn spawn_supervised<F: Future<Output = ()> + Send + 'static>(
+        &self,
+        name: &'static str,
+        start: impl Fn(Components) -> F + Send + 'static,
+    ) {
+        let components = self.process.components.clone();
+        runtime::spawn(supervised(name, move || start(components.clone())));
     }
 
     /// Run health checks and name look-ups for each service's backends, from the moment when the
@@ -272,75 +296,29 @@ impl ControlCore {
         });
     }
 
-    /// Enforce two kinds of deadline. Close the circuits of revoked clients. Drop the copy of the
-    /// keys that was made for the new process of an upgrade, once that process has had time to read
-    /// it. This is a separate task, so that it runs in every state of a service or an upgrade.
-    fn watch_deadlines(&self) {
-        let registry = Arc::clone(&self.process.components.registry);
-        let vault = Arc::clone(&self.process.components.vault);
-        runtime::spawn(async move {
-            loop {
-                clients::disconnect_due(&registry, clock::now());
-                vault.unlocker().expire_handed_over(clock::now());
-                runtime::sleep_aligned(Duration::from_millis(limits::DISCONNECT_POLL_MS)).await;
-            }
-        });
-    }
-
-    /// Repeat the writes of the commands that hold in memory only: a wipe, or a client's removal.
-    /// Also repeat that of the record of served addresses.
-    fn repeat_failed_writes(&self) {
-        let registry = Arc::clone(&self.process.components.registry);
-        let vault = Arc::clone(&self.process.components.vault);
-        let change_lock = Arc::clone(&self.process.components.change_lock);
-        runtime::spawn(async move {
-            loop {
-                // A thread that cannot be started is tried again too.
-                if vault.has_files_left() {
-                    let vault = Arc::clone(&vault);
-                    let _ = on_own_thread(move || vault.remove_files_left()).await;
-                }
-                if !clients::are_stored(&registry) {
-                    let registry = Arc::clone(&registry);
-                    let lock = Arc::clone(&change_lock);
-                    let _ = on_own_thread(move || clients::store_again(&registry, &lock)).await;
-                }
-                if !registry.are_recorded() {
-                    let registry = Arc::clone(&registry);
-                    let lock = Arc::clone(&change_lock);
-                    let record = move || {
-                        if let Ok(_guard) = lock.begin_change(ChangeKind::Clients) {
-                            registry.record_again();
-                        }
-                    };
-                    let _ = on_own_thread(record).await;
-                }
-                runtime::sleep_aligned(Duration::from_millis(limits::WRITE_RETRY_MS)).await;
-            }
-        });
-    }
-
     /// Get a Tor directory, give the stack to the data cores, and publish once the life cycle
     /// allows that.
     async fn publish(&self, stack: Arc<TorStack>) -> Result<(), String> {
         let ProcessContext { components, config, .. } = &*self.process;
         let Components { bootstrap, stacks, registry, .. } = components;
+        bootstrap.note_stack(&stack);
         let note_progress = |progress| bootstrap.note_progress(progress);
         // Several stacks must use different guards. The task that separates them has to run as soon
         // as there is a directory, since a stack requests no circuit until it knows which guards
         // are its own.
         let separate_guards = async {
             if stacks.count() > 1 {
-                stack.keep_guards_apart().await;
+                supervised("guards of stacks", || stack.keep_guards_apart()).await;
             }
             pending::<()>().await;
         };
-        let maintenance = futures::future::join(separate_guards, stack.keep_directory());
-        let mut maintenance = std::pin::pin!(maintenance);
+        let mut separate_guards = std::pin::pin!(separate_guards);
         tokio::select! {
-            () = stack.watch_bootstrap(note_progress) => {}
-            _ = &mut maintenance => {}
-            done = stack.bootstrap() => done.map_err(|error| error.to_string())?,
+            () = supervised("progress of the start", || stack.watch_bootstrap(note_progress)) => {}
+            () = &mut separate_guards => {}
+            done = supervised("first directory", || stack.bootstrap()) => {
+                done.map_err(|error| error.to_string())?;
+            }
         }
         bootstrap.note_directory();
         stack.bind_guards();
@@ -356,16 +334,57 @@ impl ControlCore {
         tokio::select! {
             () = start::wait_until_may_publish(&self.process) => {}
             () = &mut externals => {}
-            _ = &mut maintenance => {}
+            () = &mut separate_guards => {}
         }
         bootstrap.set_waiting_for(None);
         let runner =
             ServiceRunner { components, stack: &stack, pool: &pool, drain_timeout: config.drain };
         let services = registry.for_each(|service| runner.run(service));
+        let close_absent_points = || components.cluster.close_absent_points(&pool);
         tokio::select! {
-            _ = futures::future::join3(services, externals, maintenance) => {}
-            () = components.cluster.close_absent_points(&pool) => {}
+            _ = futures::future::join3(services, externals, separate_guards) => {}
+            () = supervised("points of absent nodes", close_absent_points) => {}
         }
         Ok(())
+    }
+}
+
+/// Enforce two kinds of deadline. Close the circuits of revoked clients. Drop the copy of the keys
+/// that was made for the new process of an upgrade, once that process has had time to read it. This
+/// is a separate task, so that it runs in every state of a service or an upgrade.
+async fn watch_deadlines(components: Components) {
+    loop {
+        clients::disconnect_due(&components.registry, clock::now());
+        components.vault.unlocker().expire_handed_over(clock::now());
+        runtime::sleep_aligned(Duration::from_millis(limits::DISCONNECT_POLL_MS)).await;
+    }
+}
+
+/// Repeat the writes of the commands that hold in memory only: a wipe, or a client's removal. Also
+/// repeat that of the record of served addresses.
+async fn repeat_failed_writes(components: Components) {
+    let Components { registry, vault, change_lock, .. } = &components;
+    loop {
+        // A thread that cannot be started is tried again too.
+        if vault.has_files_left() {
+            let vault = Arc::clone(vault);
+            let _ = on_own_thread(move || vault.remove_files_left()).await;
+        }
+        if !clients::are_stored(registry) {
+            let registry = Arc::clone(registry);
+            let lock = Arc::clone(change_lock);
+            let _ = on_own_thread(move || clients::store_again(&registry, &lock)).await;
+        }
+        if !registry.are_recorded() {
+            let registry = Arc::clone(registry);
+            let lock = Arc::clone(change_lock);
+            let record = move || {
+                if let Ok(_guard) = lock.begin_change(ChangeKind::Clients) {
+                    registry.record_again();
+                }
+            };
+            let _ = on_own_thread(record).await;
+        }
+        runtime::sleep_aligned(Duration::from_millis(limits::WRITE_RETRY_MS)).await;
     }
 }

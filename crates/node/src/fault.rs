@@ -11,6 +11,7 @@
 //! | `slots:NUMBER` | each core builds at most `NUMBER` rendezvous circuits at a time |
 //! | `age:SECONDS` | the age limit of clients' circuits is `SECONDS` |
 //! | `control-died` | the control core panics at its start |
+//! | `tasks-died:FILE` | each task in `runtime::supervised` panics once, when `FILE` exists |
 //! | `memory:BYTES` | the first data core holds `BYTES` more memory |
 //! | `leak:FILE` | the unpublished points of standby instances are written to `FILE` |
 //! | `silent:FILE` | all introductions are dropped once `FILE` exists, as in a flood |

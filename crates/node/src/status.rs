@@ -57,6 +57,7 @@ pub(crate) fn full_status(components: &Components) -> FullStatus {
     status.turbo = status.turbo_status.enabled && !components.instances.all().is_empty();
     status.io = cores.io_summary();
     status.tasks = cores.group.cores().iter().map(|core| core.tasks() as u64).sum();
+    add_task_panics(&mut status, cores);
     status.cores = core_statuses(cores);
     status.memory = components.memory.status();
     status.sockets_bytes = components.memory.sockets_bytes();
@@ -113,6 +114,14 @@ pub(crate) fn observe(components: &Components) -> Observation {
     Observation { status, links: components.cores.group.links(), advice }
 }
 
+fn add_task_panics(status: &mut FullStatus, cores: &Cores) {
+    let control = cores.group.cores().into_iter().find(|core| core.id().data_index().is_none());
+    let panics = control.map(|core| core.task_panics()).unwrap_or_default();
+    status.tasks_restarted_total = panics.restarted_total;
+    status.last_restarted_task = panics.last_restarted.map(str::to_owned);
+    status.tasks_lost_total = panics.ended_total;
+}
+
 fn consensus_status(times: ConsensusTimes) -> ConsensusStatus {
     let mut consensus = ConsensusStatus::default();
     consensus.age_s = clock::wall().duration_since(times.valid_after).unwrap_or_default().as_secs();
@@ -160,6 +169,10 @@ fn network_status(cores: &Cores, bootstrap: &Bootstrap, stacks: &Stacks) -> Netw
     let required = missing.as_ref().filter(|missing| missing.required_at.is_some());
     status.trouble = required.map(ToString::to_string).or(trouble);
     status.missing_protocols = missing.map(|missing| missing.names);
+    let refusals = bootstrap.refusals();
+    status.directory_refusals_total = refusals.total;
+    status.last_directory_refusal = refusals.last.map(|(refusal, _)| refusal.to_string());
+    status.last_directory_refusal_at = refusals.last.map(|(_, at)| rfc3339(at));
     status.next_try_at = next_try.map(rfc3339);
     status.connected_total = attempts.connected_total;
     status.failed_total = attempts.failed_total;

@@ -49,7 +49,7 @@ pub struct ProbeOptions {
 }
 
 /// Waits, with a time limit, until the directory of a newly started Tor stack is current and
-/// complete. arti considers a directory usable before that, but a hash ring that lacks some relays
+/// complete. A directory counts as usable before that, but a hash ring that lacks some relays
 /// leads to the wrong HSDirs.
 pub async fn wait_for_directory(pool: &CircuitPool, target: &ProbeTarget) {
     let is_complete = || {

@@ -32,6 +32,15 @@ pub struct NetworkStatus {
     pub begins_refused_total: u64,
     /// The subprotocols that the consensus recommends or requires, and that this version lacks.
     pub missing_protocols: Option<String>,
+    /// Answers of directory caches that were refused as forged, malformed or out of date.
+    #[serde(default)]
+    pub directory_refusals_total: u64,
+    /// What the last such answer was.
+    #[serde(default)]
+    pub last_directory_refusal: Option<String>,
+    /// When it came (RFC 3339, UTC).
+    #[serde(default)]
+    pub last_directory_refusal_at: Option<String>,
 }
 
 /// One link to a relay.

@@ -45,6 +45,15 @@ pub struct FullStatus {
     pub defence_total: BTreeMap<String, u64>,
     /// Async tasks on all cores: a few for each circuit, stream and link.
     pub tasks: u64,
+    /// Panics of the control core's lasting tasks, each of which was started again.
+    #[serde(default)]
+    pub tasks_restarted_total: u64,
+    /// The name of the last task that was started again.
+    #[serde(default)]
+    pub last_restarted_task: Option<String>,
+    /// Panics of the control core's other tasks: those of one request, and arti's.
+    #[serde(default)]
+    pub tasks_lost_total: u64,
     /// The cores: first the control core, which publishes descriptors, then the data cores.
     pub cores: Vec<CoreStatus>,
     /// Memory in use, and the memory limit.

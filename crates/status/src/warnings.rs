@@ -15,6 +15,15 @@ pub fn of_process(status: &FullStatus) -> Vec<String> {
     let protocols = status.network.missing_protocols.as_ref().map(|names| {
         format!("Tor asks for the subprotocols {names}, which this version lacks; upgrade it")
     });
+    let restarted = status.last_restarted_task.as_ref().map(|name| {
+        format!("the task `{name}` has panicked, and was started again; please report this bug")
+    });
+    let lost = (status.tasks_lost_total > 0).then(|| {
+        "a task of the control core has panicked and ended; please report this bug, and run \
+         `rustbalance upgrade` if the service fails"
+            .to_owned()
+    });
     let keys = status.cluster.iter().flat_map(|cluster| cluster.key_warnings.iter().cloned());
-    files.into_iter().chain(protocols).chain(keys).chain(status.reload.warnings()).collect()
+    let own = [files, protocols, restarted, lost].into_iter().flatten();
+    own.chain(keys).chain(status.reload.warnings()).collect()
 }

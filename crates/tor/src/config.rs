@@ -97,7 +97,7 @@ pub struct NativeCircuits {
 /// A checked arti configuration.
 #[derive(Clone, Debug)]
 pub struct ArtiSettings {
-    /// The configuration that arti's link, guard, circuit and directory managers read.
+    /// The configuration that arti's link, guard and circuit managers and the directory read.
     config: TorClientConfig,
     /// Network parameters that override those of the consensus.
     pub(crate) override_net_params: NetParams<i32>,
@@ -321,9 +321,6 @@ fn put_defaults(table: &mut toml::Table, state_dir: &Path) {
     }
     put_default(table, &["vanguards", "mode"], "full".into());
     reachable::narrow_to_ipv4(table);
-    // While the network is down the process should wait, so allow practically unlimited attempts.
-    let attempts = i64::from(limits::DIRECTORY_ATTEMPTS_MAX).into();
-    put_default(table, &["download_schedule", "retry_bootstrap", "attempts"], attempts);
     // No local client asks for exits: build no circuits in advance.
     put_default(table, &["preemptive_circuits", "disable_at_threshold"], 0.into());
     let no_ports = toml::Value::Array(Vec::new());
@@ -481,7 +478,7 @@ mod tests {
             let table: toml::Table = text.parse().expect("it is TOML");
             let settings =
                 ArtiSettings::check(&table, Path::new("/srv/state"), None).expect("it is right");
-            // The directory manager applies these to the parameters of each consensus.
+            // The directory applies these to the parameters of each consensus.
             let directory = settings.config().dir_mgr_config().expect("it is complete");
             assert_eq!(directory.override_net_params.get("cc_alg"), Some(&expected), "{text}");
         }

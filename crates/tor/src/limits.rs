@@ -32,10 +32,6 @@ pub(crate) const RELAY_QUEUE_CELLS_DEFAULT: i32 = 1250;
 /// C tor raises a lower value of either parameter to this.
 pub(crate) const RELAY_QUEUE_CELLS_MIN: i32 = 50;
 
-/// The bytes at the beginning of a consensus in which its parameters are sought. The public
-/// network's end within 3 kB.
-pub(crate) const CONSENSUS_PREAMBLE_BYTES_MAX: u64 = 64 << 10;
-
 /// The room that a window leaves in a relay's queue for messages such as END, besides one SENDME
 /// increment, unless the engine counts these messages.
 pub(crate) const MESSAGE_CELLS_SPARE: i32 = 100;
@@ -171,8 +167,8 @@ pub(crate) const SHARE_PAUSE_MS_SERVING: u64 = 700;
 /// Pause between two circuits with the share `Leaving`, which the other process has meanwhile.
 pub(crate) const SHARE_PAUSE_MS_LEAVING: u64 = 3_000;
 
-/// While there is no directory, a download is retried at least this often. On its own arti waits
-/// longer before it retries a relay that has failed: 150 s and more.
+/// While there is no directory, a download is retried at least this often. arti waits longer before
+/// it dials a relay again that has failed: 150 s and more.
 pub const NETWORK_RETRY_SECONDS: u64 = 30;
 
 /// How often to check whether an untimely directory (expired, or not yet valid) has become valid.
@@ -202,8 +198,17 @@ pub(crate) const DIRECTORY_MISSING_PERCENT_MAX: usize = 1;
 /// The most rows of the directory cache that one transaction changes. It bounds SQLite's journal.
 pub(crate) const DIRECTORY_ROWS_PER_COMMIT_MAX: usize = 1_000;
 
-/// The largest consensus that is copied from one cache to another. A larger one is downloaded.
-pub(crate) const CONSENSUS_BYTES_MAX: usize = 32 << 20;
+/// How often a write of the directory cache is tried again.
+pub(crate) const DIRECTORY_WRITE_RETRY_SECONDS: u64 = 30;
+
+/// The largest consensus that is read from the directory cache. A larger one is downloaded.
+pub(crate) const CONSENSUS_BYTES_MAX: u64 = 32 << 20;
+
+/// The longest text of one signature of a consensus. That of a key of 4,096 bits has 840 bytes.
+pub(crate) const CONSENSUS_SIGNATURE_BYTES_MAX: usize = 2048;
+
+/// The most microdescriptors in one request, as in arti.
+pub(crate) const MICRODESCS_PER_REQUEST_MAX: usize = 500;
 
 /// While another process locks the directory cache, a download of the missing documents fails after
 /// this time.
@@ -219,13 +224,8 @@ pub(crate) const LOCKED_CACHE_POLL_MS: u64 = 100;
 /// How often a process tries to get the lock on arti's state while another process holds it.
 pub(crate) const STATE_LOCK_POLL_MS: u64 = 500;
 
-/// How often a new consensus is requested while the last one has expired but is still usable (arti
-/// uses it for three more days). If three such intervals bring no consensus, arti's directory
-/// manager is replaced. The wait before a replacement doubles each time.
+/// The longest pause between two downloads while the last consensus can still be used.
 pub(crate) const DIRECTORY_RENEW_SECONDS: u64 = 300;
-/// The longest wait before the directory manager is replaced. The manager's task may have ended,
-/// for example on a full disk. Only a new manager can then fetch a consensus.
-pub(crate) const DIRECTORY_RENEW_SECONDS_MAX: u64 = 3600;
 
 /// How often the results of connections to relays are checked while there is no directory.
 pub(crate) const NETWORK_POLL_MS: u64 = 1_000;
@@ -236,10 +236,6 @@ pub(crate) const BOOTSTRAP_STALL_SECONDS: u64 = 40;
 /// The slowest line on which the public consensus arrives within the 10 s that tor-dirclient allows
 /// for a body.
 pub(crate) const DIRECTORY_KBIT_MIN: u32 = 620;
-
-/// Attempts to download a directory before arti gives up and the process exits. The network may be
-/// down for months.
-pub(crate) const DIRECTORY_ATTEMPTS_MAX: u32 = u32::MAX;
 
 /// How often a stack checks for new links on its own. That is needed only if no descriptor
 /// publisher uses the stack, because a publisher runs the check too. A check is cheap.

@@ -1,6 +1,6 @@
 //! Writes the message that tells an operator why the Tor network cannot be reached. The cause is
-//! inferred from how connections have failed, and from arti's reports on handshakes and the
-//! directory, and from the times that relays report.
+//! inferred from how connections have failed, and from arti's reports on handshakes, from refused
+//! answers, and from the times that relays report.
 //!
 //! [`crate::stack`] calls this module while it has no directory, and for the descriptor publisher
 //! while no link is open. DNS is never a cause, because links are opened to IP addresses.
@@ -16,10 +16,10 @@ use rustbalance_link::trusted_time::ClockError;
 use rustbalance_link::{Failures, ProxyFailure};
 use rustbalance_runtime::open_files;
 use tor_chanmgr::ConnBlockage;
-use tor_dirmgr::DirBlockage;
 use tor_linkspec::HasAddrs as _;
 
 use crate::config::ArtiSettings;
+use crate::directory::FalseAnswer;
 use crate::limits::{BOOTSTRAP_STALL_SECONDS, DIRECTORY_KBIT_MIN, PROXY_TRIALS_MAX};
 
 /// The warning comes before the setting, since a tunnel that is down looks like a machine that has
@@ -28,16 +28,16 @@ const NO_IPV4_ROUTE: &str = "this machine has no route for IPv4: a tunnel may be
     would bypass it; check the network (ip route). Only if this machine has no IPv4 and needs no \
     tunnel, write reachable_addrs = [\"[::]/0:*\"] in [arti.path_rules]";
 
-/// The problems that arti has reported while it fetches the directory.
+/// The problems that have appeared while the directory is fetched.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DirectoryReport {
     /// Why links fail, even though their TCP connections were established.
     pub(crate) links: Option<ConnBlockage>,
     /// How far our clock is off, compared with those of the relays, if that stops the download.
     pub(crate) clock: Option<ClockError>,
-    /// Why the download of the directory does not advance.
-    pub(crate) directory: Option<DirBlockage>,
-    /// Set by a [`StallWatch`], because arti reports nothing for minutes.
+    /// The last answer of a directory cache that was refused.
+    pub(crate) refusal: Option<FalseAnswer>,
+    /// Set by a [`StallWatch`].
     pub(crate) stall: Option<StallCause>,
 }
 
@@ -191,7 +191,7 @@ pub(crate) fn why_no_directory(failures: Failures, reported: &DirectoryReport) -
             "none of them completes a handshake: something in between filters or intercepts the \
              connections"
         }
-        _ => match (reported.stall, &reported.directory) {
+        _ => match (reported.stall, reported.refusal) {
             (Some(StallCause::NoRelay), _) => {
                 let problem = "no Tor relay was dialled: [arti.path_rules] reachable_addrs allows \
                                none of the relays that are known without a directory; allow more";
@@ -201,11 +201,15 @@ pub(crate) fn why_no_directory(failures: Failures, reported: &DirectoryReport) -
                 "refuse circuits: they limit an address that has several Tor clients; give this \
                  process an address of its own, or wait an hour"
             }
-            (Some(StallCause::NoDocument), _) | (None, Some(_)) => &format!(
+            (Some(StallCause::NoDocument), Some(refusal)) => &format!(
+                "none of them sends a directory that can be used now; the last one has sent \
+                 {refusal}; if that lasts, RustBalance may be too old"
+            ),
+            (Some(StallCause::NoDocument), None) => &format!(
                 "none of them sends a directory that can be used now; the cause is unknown: the \
                  line may have less than {DIRECTORY_KBIT_MIN} kbit/s, or RustBalance may be too old"
             ),
-            (None, None) => return None,
+            (None, _) => return None,
         },
     };
     Some(format!("Tor relays accept connections, and {problem}"))
@@ -215,9 +219,8 @@ pub(crate) fn why_no_directory(failures: Failures, reported: &DirectoryReport) -
 mod tests {
     use rustbalance_link::Failures;
     use tor_chanmgr::ConnBlockage;
-    use tor_dirmgr::DirBlockage;
 
-    use super::{DirectoryReport, unreachable, why_no_directory};
+    use super::{DirectoryReport, FalseAnswer, StallCause, unreachable, why_no_directory};
 
     #[test]
     fn what_happened_most_is_what_is_said() {
@@ -248,16 +251,10 @@ mod tests {
             let text = why_no_directory(none, reported).expect("something is in the way");
             assert!(text.contains(word), "{text}");
         };
-        let directory = Some(DirBlockage::Stalled);
-        expect_advice(
-            &DirectoryReport { directory: directory.clone(), ..DirectoryReport::default() },
-            "directory",
-        );
-        let filtered = DirectoryReport {
-            links: Some(ConnBlockage::NoHandshake),
-            directory,
-            ..DirectoryReport::default()
-        };
+        let (stall, refusal) = (Some(StallCause::NoDocument), Some(FalseAnswer::Unsigned));
+        let lied_to = DirectoryReport { stall, refusal, ..DirectoryReport::default() };
+        expect_advice(&lied_to, "has sent a consensus that the authorities have not signed");
+        let filtered = DirectoryReport { links: Some(ConnBlockage::NoHandshake), ..lied_to };
         expect_advice(&filtered, "intercepts");
         let clock = Some(super::ClockError::Slow(std::time::Duration::from_secs(90_000)));
         expect_advice(&DirectoryReport { clock, ..filtered.clone() }, "clock is 90000 s slow");

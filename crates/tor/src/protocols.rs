@@ -79,9 +79,7 @@ fn missing_protocols(
 /// Checks the consensus that an earlier run has cached, without a stack. Blocks.
 pub fn cached(settings: &ArtiSettings) -> Option<MissingProtocols> {
     let cache = settings.config().dir_mgr_config().ok()?.cache_dir;
-    let (seconds, json) = database::protocol_statuses(&cache)?;
-    let valid_after = SystemTime::UNIX_EPOCH + Duration::from_secs(seconds);
-    missing_protocols(&(valid_after, Arc::new(serde_json::from_str(&json).ok()?)), clock::wall())
+    missing_protocols(&database::protocol_statuses(&cache)?, clock::wall())
 }
 
 /// Check the newest consensus, which may come from the cache of an earlier run. Returns the

@@ -5,7 +5,7 @@
 //!
 //! ```text
 //!      data core 0         data core 1          control core
-//!     HsCircPool          HsCircPool           HsCircPool, DirMgr
+//!     HsCircPool          HsCircPool           HsCircPool, Directory
 //!          \                   |                   /
 //!           '--------- CircMgr, GuardMgr, ChanMgr (shared) ---- one link to each guard
 //! ```
@@ -46,7 +46,8 @@ use self::managers::{Managers, open_state, read_kept_guards};
 use crate::advance_builds::AdvanceBuilds;
 use crate::config::{ArtiSettings, report};
 use crate::create_limit::CreateLimit;
-use crate::directory::Directory;
+use crate::directory::downloads::Downloads;
+pub use crate::directory::{FalseAnswer, RefusedAnswers};
 use crate::engine::{CoreEngine, PathPlanner, StackPaths};
 pub use crate::error::StackError;
 use crate::error::cannot;
@@ -66,7 +67,7 @@ use crate::{limits, network, protocols};
 pub struct TorStack {
     managers: Managers,
     /// Fetches the directory. Only the first stack has it.
-    fetcher: Option<Arc<Directory>>,
+    downloads: Option<Downloads>,
     /// Set in the first stack if another process may hold the lock on the directory cache.
     locked_cache_download: Option<LockedCacheDownload>,
     /// The directory, the same for all stacks.
@@ -123,17 +124,17 @@ impl TorStack {
         let managers = Managers::new(settings, state, 0, &queue_quota, Arc::default())?;
         let guards = Arc::clone(&managers.guards);
         let circmgr = Arc::clone(&managers.circmgr);
-        let fetcher = Directory::new(directory, circmgr, guards, managers.state.clone())?;
+        let downloads = Downloads::new(directory, circmgr, guards, managers.state.clone());
         let locked_cache_download = settings
             .shares_state
             .then(|| LockedCacheDownload::new(settings, &managers.inherited.relays));
-        let provider = plan.directory(Arc::clone(&fetcher) as _);
+        let provider = plan.directory(Arc::clone(&downloads.directory) as _);
         protocols::check(provider.as_ref())?;
         let mut stack =
             TorStack::launch(managers, settings, plan, 0, provider, queue_quota, share)?;
         stack.kept_guards = Arc::new(read_kept_guards(settings, plan)?);
-        stack.relay_queues = Arc::clone(&fetcher.relay_queues);
-        stack.fetcher = Some(fetcher);
+        stack.relay_queues = Arc::clone(&downloads.directory.relay_queues);
+        stack.downloads = Some(downloads);
         stack.locked_cache_download = locked_cache_download;
         Ok(Arc::new(stack))
     }
@@ -194,7 +195,7 @@ impl TorStack {
         Ok(TorStack {
             paths: managers.paths(settings, &load, &directory, &queue_quota)?,
             managers,
-            fetcher: None,
+            downloads: None,
             locked_cache_download: None,
             directory,
             plan,
@@ -224,8 +225,7 @@ impl TorStack {
         let mut applied_version = version();
         self.bind_guards();
         while events.next().await.is_some() {
-            // Skip events that change nothing: arti also sends one for each failed attempt to fetch
-            // a microdescriptor.
+            // Skip events that change nothing.
             if std::mem::replace(&mut applied_version, version()) != applied_version {
                 self.bind_guards();
             }

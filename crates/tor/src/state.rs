@@ -16,7 +16,7 @@
 //! The [classes](crate::classes) of the stack's relays are kept here too, as the vanguards are.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use rustbalance_runtime::{self as runtime, blocking};
@@ -162,17 +162,21 @@ impl StateFiles {
     /// The task runs on the calling core, and ends with the storage.
     pub(crate) fn spawn_refresh(&self) {
         let files = Arc::downgrade(&self.files);
-        runtime::spawn(async move {
-            loop {
-                runtime::sleep(Duration::from_secs(limits::STATE_REFRESH_SECONDS)).await;
-                let Some(files) = files.upgrade() else { return };
-                if files.leader.is_none() && files.cache.lock().has_lock {
-                    return;
-                }
-                let refresh = move || files.warn_of_failure("read", GUARDS, files.refresh());
-                let _ = blocking::on_disk(refresh).await;
-            }
-        });
+        runtime::spawn(runtime::supervised("guards' files", move || {
+            keep_refreshing(files.clone())
+        }));
+    }
+}
+
+async fn keep_refreshing(files: Weak<CachedFiles>) {
+    loop {
+        runtime::sleep(Duration::from_secs(limits::STATE_REFRESH_SECONDS)).await;
+        let Some(files) = files.upgrade() else { return };
+        if files.leader.is_none() && files.cache.lock().has_lock {
+            return;
+        }
+        let refresh = move || files.warn_of_failure("read", GUARDS, files.refresh());
+        let _ = blocking::on_disk(refresh).await;
     }
 }
 

@@ -22,17 +22,6 @@ fn vanguards_are_full_unless_asked_otherwise() {
 }
 
 #[test]
-fn arti_never_gives_up_a_directory_unless_asked_to() {
-    let attempts = |text: &str| {
-        let settings = check(text).expect("it is well-formed");
-        let directory = settings.config().dir_mgr_config().expect("it is complete");
-        directory.schedule.retry_bootstrap().n_attempts()
-    };
-    assert_eq!(attempts(""), u32::MAX);
-    assert_eq!(attempts("[download_schedule.retry_bootstrap]\nattempts = 7"), 7);
-}
-
-#[test]
 fn arti_builds_no_circuit_to_measure_build_times() {
     let settings = check("").expect("no table is a fine table");
     let directory = settings.config().dir_mgr_config().expect("it is complete");

@@ -18,8 +18,8 @@ use support::upgrading::{process, serving, take_over};
 
 /// The new process's log line when the old one's cache does not suffice.
 const FETCHES: &str = "lacks a part of the Tor directory";
-/// arti's log line when the cache suffices for a start.
-const LOADED: &str = "Loaded a good directory from cache";
+/// The end of the log line of each new directory.
+const IN_USE: &str = " is in use";
 
 /// A lab, a client, and a handle for services whose connections to relays are counted.
 struct Network {
@@ -76,7 +76,9 @@ impl Network {
         self.first_link.set(self.far.reached().len());
         let service = Service::start_in(&self.lab, spec, service.take_dir());
         let log = service.log();
-        assert!(log.contains(LOADED) && !log.contains("Didn't get usable directory"), "{log}");
+        let first =
+            log.lines().find(|line| line.contains("a consensus from") && line.contains(IN_USE));
+        assert!(first.is_some_and(|line| line.contains("from the disk")), "{log}");
         self.client.control().and_then(|mut tor| tor.new_identity()).expect("the client answers");
         served_again(&self.client, &service, 120);
         service
@@ -99,7 +101,8 @@ fn spec(turbo_lines: &str) -> Spec {
     Spec {
         top_lines: "drain_s = 2".to_owned(),
         turbo_lines: format!(
-            "{turbo_lines}\n[log]\nlevel = \"warn,rustbalance=info,tor_dirmgr=info\""
+            "{turbo_lines}\n[log]\n\
+             level = \"warn,rustbalance=info,rustbalance_tor::directory=debug\""
         ),
         ..Spec::default()
     }
@@ -110,25 +113,19 @@ fn wait(service: &Service, what: &str, condition: impl Fn() -> bool) {
         .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
 }
 
-/// Wait until arti has applied its expiry to the cache, as it does with each consensus.
+/// Wait until the service has applied its expiry to the cache, as it does with each consensus. The
+/// file of a consensus appears just before that, so this waits for two.
 fn wait_for_consensus(service: &Service) {
-    let count = || service.log().matches("Directory is complete").count();
     let cache = DirectoryCache::of(&state_dir(service));
     let files = || cache.consensuses().expect("it can be read");
-    let before = files();
-    let completed = count();
-    wait(service, "a new consensus", || !files().is_subset(&before) && count() > completed);
+    for _ in 0..2 {
+        let before = files();
+        wait(service, "a new consensus", || !files().is_subset(&before));
+    }
 }
 
-/// Have arti delete the microdescriptors from the cache of a running service, as it did in ac3aea46
-/// after a week.
 fn lose_microdescriptors(service: &Service) {
-    let cache = DirectoryCache::of(&state_dir(service));
-    wait(service, "arti's expiry", || {
-        cache.neglect(8).expect("it can be written");
-        wait_for_consensus(service);
-        cache.microdescriptors().expect("it can be read") < 3
-    });
+    DirectoryCache::of(&state_dir(service)).lose_microdescriptors().expect("it can be written");
 }
 
 /// Returns the values of `field` in a list of one of arti's state files.
@@ -137,11 +134,6 @@ fn stored(state: &Path, file: &str, list: &str, field: &str) -> BTreeSet<String>
     let json: Value = serde_json::from_slice(&text).expect("it is JSON");
     let list = json.pointer(list).and_then(Value::as_array).expect("it has the list");
     list.iter().map(|entry| entry[field].to_string()).collect()
-}
-
-fn temporary_caches(state: &Path) -> usize {
-    let names = state.join("arti").read_dir().expect("it is there").flatten();
-    names.filter(|entry| entry.file_name().to_string_lossy().starts_with("rustbalance-")).count()
 }
 
 /// Proves that the cache keeps its microdescriptors and no pile of consensuses, and that expired
@@ -175,7 +167,7 @@ fn upgrades_and_restarts_need_no_download_after_8_35_and_130_days() {
         assert_eq!(old_guards.is_subset(&guards()), day < 60, "day {day}");
         let consensuses = cache.consensuses().expect("it can be read").len();
         println!("day {day}: {consensuses} consensuses in the cache");
-        assert!(consensuses <= 3, "day {day}");
+        assert!(consensuses <= 2, "day {day}");
     }
     assert!(!network.upgrade(&service).contains(FETCHES), "{}", service.log());
 }
@@ -202,7 +194,6 @@ fn a_new_process_fetches_what_the_cache_has_lost_or_fails_with_the_reason() {
     println!("after {:?}: {reason}", clock::since(begun));
     assert!(!output.status.success() && reason.contains("sent nothing usable"), "{reason}");
     assert_eq!(serving(&service), Some(service.pid().into()));
-    assert_eq!(temporary_caches(&state), 0);
     served_again(&network.client, &service, 60);
     service.configure(&network.lab, &spec);
 
@@ -213,8 +204,7 @@ fn a_new_process_fetches_what_the_cache_has_lost_or_fails_with_the_reason() {
     });
     assert!(has_fetched, "{}", service.log());
     let cache = DirectoryCache::of(&state);
-    wait(&service, "the permanent cache", || temporary_caches(&state) == 0);
-    assert!(network.has_all_relays(&cache));
+    wait(&service, "the fetched documents are stored", || network.has_all_relays(&cache));
     let service = network.restart(service, &spec, || {});
 
     // A running process fills its cache again by itself.

@@ -9,9 +9,6 @@
 //!
 //! A probe's future is not `Send`, so it cannot run in the task of its connection.
 
-use std::panic::AssertUnwindSafe;
-use std::sync::OnceLock;
-
 use futures::future::LocalBoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
@@ -19,6 +16,7 @@ use rustbalance_admin::{AdminError, AdminErrorKind, ProbeCommand};
 use rustbalance_onion::probe::{self, ProbeOptions, ProbeReport, ProbeTarget};
 use rustbalance_types::clock;
 use rustbalance_types::secret::SecretBytes;
+use rustbalance_types::sync::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::limits;
@@ -38,7 +36,7 @@ struct ProbeJob {
 
 /// The requests for probes. [`ProbeQueue::run`] sets the sender, and the connections use it.
 #[derive(Default)]
-pub(super) struct ProbeQueue(OnceLock<mpsc::Sender<ProbeJob>>);
+pub(super) struct ProbeQueue(Mutex<Option<mpsc::Sender<ProbeJob>>>);
 
 impl ProbeQueue {
     /// Queues a probe, and waits for its report.
@@ -48,7 +46,7 @@ impl ProbeQueue {
             .map_err(|error| AdminError::new(AdminErrorKind::Invalid, error))?;
         let (reply, answer) = oneshot::channel();
         let job = ProbeJob { target, client_key, reply };
-        if let Some(jobs) = self.0.get() {
+        if let Some(jobs) = &*self.0.lock() {
             // A job that is dropped closes `reply`, and so is refused below.
             let _ = jobs.try_send(job);
         }
@@ -57,11 +55,11 @@ impl ProbeQueue {
             .map_err(|_| AdminError::new(AdminErrorKind::Busy, "this process makes no probe now"))?
     }
 
-    /// Makes the requested probes, for as long as the future is polled. Call it once.
+    /// Makes the requested probes, for as long as the future is polled.
     pub(super) async fn run(&self, components: &Components) {
         // Each connection has at most one job.
         let (sender, mut jobs) = mpsc::channel::<ProbeJob>(limits::ADMIN_CONNECTIONS_MAX);
-        self.0.get_or_init(|| sender);
+        *self.0.lock() = Some(sender);
         let mut running: FuturesUnordered<LocalBoxFuture<'_, ()>> = FuturesUnordered::new();
         loop {
             let job = tokio::select! {
@@ -88,12 +86,9 @@ impl ProbeQueue {
 /// Makes one probe, and sends its report.
 async fn answer(components: &Components, job: ProbeJob) {
     let ProbeJob { target, client_key, reply } = job;
-    // A probe parses what relays send. A panic in that must not end the control core.
-    let probing = AssertUnwindSafe(visit(components, &target, client_key).boxed_local());
-    let report = probing.catch_unwind().await;
+    let report = visit(components, &target, client_key).boxed_local().await;
     // The connection may have ended.
-    let _ = reply
-        .send(report.map_err(|_| AdminError::new(AdminErrorKind::Other, "the probe has panicked")));
+    let _ = reply.send(Ok(report));
 }
 
 async fn visit(

@@ -73,14 +73,17 @@ pub(super) async fn serve(controlled: ControlledProcess) {
         runtime::spawn(connections_with(secrets).inherit(old_process, events));
     }
     loop {
-        let open_and_accept = async {
-            let (listener, secrets) = match opened.take() {
-                Some(opened) => opened,
-                None => open(address, keys, is_upgrade).await,
-            };
-            tracing::info!("the control port is at {address}");
-            connections_with(secrets).accept(listener).await;
-        };
+        let open_and_accept = runtime::supervised("control port", || {
+            let opened = opened.take();
+            async move {
+                let (listener, secrets) = match opened {
+                    Some(opened) => opened,
+                    None => open(address, keys, is_upgrade).await,
+                };
+                tracing::info!("the control port is at {address}");
+                connections_with(secrets).accept(listener).await;
+            }
+        });
         tokio::select! {
             () = open_and_accept => {}
             () = passed_connections::wait_until_port_released(lifecycle) => {}

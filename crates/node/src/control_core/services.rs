@@ -14,7 +14,9 @@ use rustbalance_onion::Publisher;
 use rustbalance_onion::PublisherOptions;
 use rustbalance_onion::external::remote;
 use rustbalance_onion::publish::fence::Fence;
+use rustbalance_onion::publish::revision::Revisions;
 use rustbalance_onion::service::permit::Reason;
+use rustbalance_runtime::supervised;
 use rustbalance_tor::TorStack;
 use rustbalance_tor::stack::CircuitPool;
 use rustbalance_types::clock;
@@ -56,13 +58,14 @@ impl ServiceRunner<'_> {
         // must approve each upload of a descriptor.
         let fence = cluster.fence(&service);
         let command = &self.components.command;
+        let watch_health = || health::watch(&service, &**stacks, &memory.overload, command);
         tokio::select! {
-            () = cluster.run_service(&service) => {}
+            () = supervised("service in the cluster", || cluster.run_service(&service)) => {}
             // Renews the stored credentials, which let the service publish with locked keys.
-            () = renewal::run(&service, vault) => {}
+            () = supervised("credentials", || renewal::run(&service, vault)) => {}
             () = self.publish(&service, control_part, fence) => {}
-            () = hydra.watch(&service) => {}
-            () = health::watch(&service, &**stacks, &memory.overload, command) => {}
+            () = supervised("hydra", || hydra.watch(&service)) => {}
+            () = supervised("service's health", watch_health) => {}
             () = serve_late_clients => {}
         }
         self.end(&service).await;
@@ -76,10 +79,10 @@ impl ServiceRunner<'_> {
         control_part: ControlPart,
         fence: Option<Arc<dyn Fence>>,
     ) {
-        let ControlPart { mut revisions, replaces } = control_part;
+        let ControlPart { revisions, replaces } = control_part;
         // Use weak references. A generation that has left the registry must be dropped with its
         // keys, because `vault lock` finds only the keys of the generations in the registry.
-        let mut old_generations: Vec<_> =
+        let old_generations: Vec<_> =
             replaces.into_iter().map(|old| Arc::downgrade(&old)).collect();
         if !old_generations.is_empty() {
             wait_for_points(service).await;
@@ -89,7 +92,21 @@ impl ServiceRunner<'_> {
                 service.service.inherit_descriptors(&old.service);
             }
         }
-        // Another process or generation may have published since the revision counters were read.
+        let start = || {
+            self.run_publisher(service, revisions.clone(), fence.clone(), old_generations.clone())
+        };
+        supervised("publisher", start).await;
+    }
+
+    /// Run a publisher, and end the `old_generations` once its descriptors are on the HSDirs.
+    async fn run_publisher(
+        &self,
+        service: &ServiceShared,
+        mut revisions: Revisions,
+        fence: Option<Arc<dyn Fence>>,
+        mut old_generations: Vec<Weak<ServiceShared>>,
+    ) {
+        // Another process, generation or publisher may have published since the counters were read.
         if let Err(error) = revisions.reload() {
             tracing::warn!("{error}");
         }
@@ -186,7 +203,7 @@ pub(super) async fn fetch_remotes(service: Arc<ServiceShared>, pool: CircuitPool
     let address = service.keys.borrow().onion_address();
     tokio::select! {
         // Returns at once if there are no remote instances.
-        () = remote::keep(&service.service, address, &pool) => {}
+        () = supervised("remote instances", || remote::keep(&service.service, address, &pool)) => {}
         () = service.wait_until(RunCommand::HandedOver) => {}
     }
 }

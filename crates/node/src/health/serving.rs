@@ -122,10 +122,11 @@ fn consensus_fault(
         (FaultScope::All, "clients look for the descriptor of a later time period")
     };
     let expiry = clock::rfc3339(times.valid_until);
-    let advice = match skew {
-        Some(ClockError::Fast(by)) if now < times.valid_until + by => {
+    let advice = match (skew, times.refusal) {
+        (Some(ClockError::Fast(by)), _) if now < times.valid_until + by => {
             format!("relays report that this machine's clock is {} s fast; set it", by.as_secs())
         }
+        (_, Some(refusal)) => format!("a directory cache has sent {refusal}; others are asked"),
         _ => "the cause is unknown; check the network, and that RustBalance is up to date".into(),
     };
     let cause = format!("the consensus expired at {expiry}, and {effect}: {advice}");
@@ -217,6 +218,7 @@ fn port_fault(
 #[cfg(test)]
 mod tests {
     use rustbalance_status::ServingLevel;
+    use rustbalance_tor::stack::FalseAnswer;
 
     use super::{ClockError, ConsensusTimes, Duration, FaultScope, SystemTime, consensus_fault};
     use super::{ServingState, ServingStep, clock, memory_fault};
@@ -235,8 +237,12 @@ mod tests {
     #[test]
     fn an_expired_consensus_degrades_until_the_period_turns_and_then_stops_all() {
         let hour = |hours: u64| SystemTime::UNIX_EPOCH + Duration::from_secs(3600 * hours);
-        let times =
-            ConsensusTimes { valid_after: hour(20), valid_until: hour(23), periods_end: hour(36) };
+        let times = ConsensusTimes {
+            valid_after: hour(20),
+            valid_until: hour(23),
+            periods_end: hour(36),
+            refusal: None,
+        };
         let scopes = [22, 24, 35, 36]
             .map(|now| consensus_fault(times, hour(now), None).map(|fault| fault.scope));
         let partial = Some(FaultScope::Partial);
@@ -246,5 +252,8 @@ mod tests {
             consensus_fault(times, hour(24), skew).expect("it has expired").cause.contains("clock")
         };
         assert_eq!([None, Some(2), Some(7200)].map(blames_clock), [false, false, true]);
+        let lied_to = ConsensusTimes { refusal: Some(FalseAnswer::Unsigned), ..times };
+        let cause = consensus_fault(lied_to, hour(24), None).expect("it has expired").cause;
+        assert!(cause.contains("has sent a consensus that the authorities have not"), "{cause}");
     }
 }

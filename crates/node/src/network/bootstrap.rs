@@ -3,11 +3,12 @@
 //! `node`'s `Progress` read it.
 
 use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::SystemTime;
 
 use rustbalance_tor::limits::NETWORK_RETRY_SECONDS;
 use rustbalance_tor::protocols::MissingProtocols;
-use rustbalance_tor::stack::BootstrapProgress;
+use rustbalance_tor::stack::{BootstrapProgress, RefusedAnswers, TorStack};
 use rustbalance_types::sync::Mutex;
 use tokio::sync::watch;
 
@@ -21,6 +22,8 @@ pub(crate) struct Bootstrap {
     trouble: Mutex<Option<(String, SystemTime)>>,
     /// The subprotocols that the consensus asks for, and that this program lacks.
     missing_protocols: Mutex<Option<MissingProtocols>>,
+    /// The stack that fetches the directory. The other components get it only once it has one.
+    stack: Mutex<Weak<TorStack>>,
 }
 
 impl Default for Bootstrap {
@@ -31,11 +34,22 @@ impl Default for Bootstrap {
             download_percent: AtomicU8::new(0),
             trouble: Mutex::default(),
             missing_protocols: Mutex::default(),
+            stack: Mutex::default(),
         }
     }
 }
 
 impl Bootstrap {
+    /// Record which stack fetches the directory.
+    pub(crate) fn note_stack(&self, stack: &Arc<TorStack>) {
+        *self.stack.lock() = Arc::downgrade(stack);
+    }
+
+    /// Returns the record of the answers of directory caches that were refused.
+    pub(crate) fn refusals(&self) -> RefusedAnswers {
+        self.stack.lock().upgrade().map(|stack| stack.refusals()).unwrap_or_default()
+    }
+
     /// Record the progress of the download.
     pub(crate) fn note_progress(&self, progress: BootstrapProgress) {
         let BootstrapProgress { fraction, text, trouble, next_try } = progress;

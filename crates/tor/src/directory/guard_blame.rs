@@ -1,8 +1,8 @@
-//! Keeps arti's directory manager from taking further guards because our clock is wrong.
-//! `directory.rs` runs each poll of the manager through [`GuardBlame::around`].
+//! Keeps the directory's downloads from taking further guards because our clock is wrong.
+//! `downloads.rs` runs each poll of its task through [`GuardBlame::around`].
 //!
 //! * If our clock is off by more than arti tolerates, every request for a consensus fails. The
-//!   manager blames the guard, and asks the next one. That blame is undone.
+//!   task blames the guard, and asks the next one. That blame is undone.
 //! * Until it has a consensus, arti spreads its requests over three guards, of which only two are
 //!   in use. So the guards that were never used are hidden from it, for a short time and for as
 //!   long as the clock is wrong. If the used ones are down, it asks a fallback directory.
@@ -47,7 +47,7 @@ impl GuardBlame {
         GuardBlame { guards, tolerance, unused: unused_guards(stored), settled }
     }
 
-    /// Calls `poll`, which polls a directory manager.
+    /// Calls `poll`, which polls the task of the downloads.
     pub(super) fn around<T>(&self, has_consensus: bool, poll: impl FnOnce() -> T) -> T {
         let manager = &self.guards.manager;
         let is_early =

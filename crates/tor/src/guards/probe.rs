@@ -216,9 +216,10 @@ impl GuardSupervisor {
             is_needed
         });
         if is_needed {
-            runtime::spawn(
-                Probe { guards: Arc::clone(self), down_since: None, primary_link: None }.run(),
-            );
+            let guards = Arc::clone(self);
+            runtime::spawn(runtime::supervised("probe of guards", move || {
+                Probe { guards: Arc::clone(&guards), down_since: None, primary_link: None }.run()
+            }));
         }
     }
 }

@@ -2,8 +2,8 @@
 //! [`TorStack::bootstrap`] calls this module.
 //!
 //! This process can only read such a cache, which usually has all documents. If some are missing,
-//! the cache is copied to a temporary one, and the rest is downloaded. If that download stalls, the
-//! bootstrap fails.
+//! they are downloaded, and kept in memory until this process has the lock. If that download
+//! stalls, the bootstrap fails.
 //!
 //! The download uses only the links that were inherited from the other process. Without a
 //! directory, the stack's own guard manager cannot tell which of its samples is in use, and could
@@ -14,7 +14,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use futures::FutureExt as _;
 use rustbalance_link::{CoreRuntime, connect_attempts, open_links};
 use rustbalance_runtime as runtime;
 use rustbalance_types::clock;
@@ -28,8 +27,9 @@ use tor_linkspec::{HasAddrs as _, HasRelayIds as _, OwnedChanTarget};
 use tor_netdir::{NetDirProvider as _, Timeliness};
 
 use super::TorStack;
-use crate::config::{ArtiSettings, report};
+use crate::config::ArtiSettings;
 use crate::directory::Directory;
+use crate::directory::downloads::Downloads;
 use crate::error::{StackError, cannot};
 use crate::stored_files::EmptyStorage;
 use crate::{limits, network};
@@ -50,8 +50,6 @@ struct FallbackRelays(FallbackList);
 /// Why a download was given up.
 #[derive(Debug, thiserror::Error)]
 enum DownloadError {
-    #[error("the download has failed: {}", report(.0))]
-    Failed(Box<tor_dirmgr::Error>),
     #[error("{0}")]
     Unreachable(String),
     #[error(
@@ -106,31 +104,31 @@ impl LockedCacheDownload {
 }
 
 impl TorStack {
-    /// Load the directory from the locked cache, and fetch what is missing. Returns `false` if that
-    /// has failed and the other process has ended: the caller then bootstraps as in any start.
+    /// Fetch what the locked cache lacks. If that fails and the other process has ended, the
+    /// downloads go on as in any start.
     ///
     /// # Errors
     /// When no usable directory can be had, and the other process still runs.
-    pub(super) async fn bootstrap_from_locked_cache(
+    pub(super) async fn complete_locked_cache(
         &self,
-        fetcher: &Directory,
+        downloads: &Downloads,
         download: &LockedCacheDownload,
-    ) -> Result<bool, StackError> {
-        // The first poll loads the cache.
-        if matches!(fetcher.bootstrap(&fetcher.manager()).now_or_never(), Some(Ok(())))
-            && fetcher.is_complete()
-        {
-            return Ok(true);
+    ) -> Result<(), StackError> {
+        let directory = &downloads.directory;
+        if directory.is_complete() {
+            return Ok(());
         }
         tracing::info!("the old process's cache lacks a part of the Tor directory: fetching it");
-        fetcher.use_temporary_cache(download.circuits(&self.managers.chanmgr)?)?;
-        let Err(problem) = fetch(fetcher).await else { return Ok(true) };
-        if fetcher.netdir(Timeliness::Timely).is_ok() {
+        let circuits = download.circuits(&self.managers.chanmgr)?;
+        downloads.use_circuits(circuits.or_else(|| Some(Arc::clone(&self.managers.circmgr))));
+        let Err(problem) = wait_until_complete(directory).await else { return Ok(()) };
+        if directory.netdir(Timeliness::Timely).is_ok() {
             tracing::warn!("the Tor directory is usable, but incomplete: {problem}");
-            return Ok(true);
+            return Ok(());
         }
         if self.managers.state.take_lock().await {
-            return fetcher.use_permanent_cache().map(|()| false);
+            downloads.use_circuits(None);
+            return Ok(());
         }
         let problem =
             format!("the old process's cache lacks it, and {problem}. The old process goes on");
@@ -138,34 +136,16 @@ impl TorStack {
     }
 }
 
-/// Run the download until the directory is complete.
-async fn fetch(fetcher: &Directory) -> Result<(), DownloadError> {
-    let manager = fetcher.manager();
-    let download = async {
-        match fetcher.bootstrap(&manager).await {
-            // The manager's task goes on to fetch the last microdescriptors.
-            Ok(()) => std::future::pending().await,
-            Err(error) => Err(DownloadError::Failed(Box::new(error))),
+async fn wait_until_complete(directory: &Directory) -> Result<(), DownloadError> {
+    let mut progress = DownloadProgress::new(received_bytes(), clock::now());
+    while !directory.is_complete() {
+        if let Some(problem) = progress.check(received_bytes(), clock::now()) {
+            let failures = connect_attempts().failures;
+            return Err(network::unreachable(failures).map_or(problem, DownloadError::Unreachable));
         }
-    };
-    let completion = async {
-        let mut progress = DownloadProgress::new(received_bytes(), clock::now());
-        while !fetcher.is_complete() {
-            if let Some(problem) = progress.check(received_bytes(), clock::now()) {
-                let failures = connect_attempts().failures;
-                return Err(
-                    network::unreachable(failures).map_or(problem, DownloadError::Unreachable)
-                );
-            }
-            runtime::sleep(POLL_INTERVAL).await;
-        }
-        Ok(())
-    };
-    tokio::select! {
-        biased;
-        failed = download => failed,
-        result = completion => result,
+        runtime::sleep(POLL_INTERVAL).await;
     }
+    Ok(())
 }
 
 /// Returns the bytes that this process has received on its open links.

@@ -81,6 +81,21 @@ pub(super) static FAMILIES: &[Family] = &[
         |status, out| out.add(&[], status.network.missing_protocols.is_some()),
     ),
     counter(
+        "directory_refusals",
+        &[],
+        "Answers of directory caches that were refused as forged, malformed or out of date.",
+        |status, out| out.add(&[], status.network.directory_refusals_total),
+    ),
+    counter(
+        "task_panics",
+        &["outcome"],
+        "Panics of the control core's tasks, by whether the task was restarted or lost.",
+        |status, out| {
+            out.add(&[&"restarted"], status.tasks_restarted_total);
+            out.add(&[&"lost"], status.tasks_lost_total);
+        },
+    ),
+    counter(
         "relay_connections",
         &["outcome"],
         "TCP connections to relays, by whether they were connected or failed.",

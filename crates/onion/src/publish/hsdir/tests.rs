@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use rand::SeedableRng as _;
+use rand::rngs::StdRng;
 use rustbalance_types::clock;
 use tor_hscrypto::Subcredential;
 use tor_netdir::params::NetParameters;
@@ -58,6 +60,23 @@ fn what_the_key_did_not_sign_is_nobodys_descriptor() {
     for (what, text, now) in cases {
         let held = read(&text, &keys.read_keys(), now);
         assert!(matches!(held, Held::Unreadable(_)), "{what}: {held:?}");
+    }
+}
+
+/// The outer layer is all that an HSDir can change without the blinded key.
+#[test]
+fn no_change_by_an_hsdir_panics_or_alters_what_is_read() {
+    let seed = support::lies::seed();
+    let mut rng = StdRng::seed_from_u64(seed);
+    let keys = keys();
+    let text = document(&keys, 7);
+    for _ in 0..3000 {
+        let lie = support::lies::mutate(&text, 50_000, &mut rng);
+        let lie = String::from_utf8_lossy(&lie);
+        if let Held::Descriptor(held) = read(&lie, &keys.read_keys(), clock::wall()) {
+            let read = (held.revision, held.points.len(), held.digest);
+            assert_eq!(read, (Some(7), 2, Digest::of(&text)), "seed {seed}: {lie}");
+        }
     }
 }
 

@@ -36,7 +36,7 @@ impl GuardSupervisor {
     }
 
     /// Wait for the builds that occupy the guard without holding `single_build`: those of arti's
-    /// directory manager, and those that arti finishes after their caller has left.
+    /// directory's downloads, and those that arti finishes after their caller has left.
     ///
     /// The wait ends [`PROBE_TIMEOUT`] after `busy_since`, because arti may also have marked the
     /// guard as down. Later builds then do not wait, until arti offers the guard again.

@@ -102,7 +102,6 @@ fn microdescriptors_that_reach_the_cache_of_a_running_stack_enter_the_ring() {
         let netdir = || provider.netdir(Timeliness::Timely).expect("there is one");
         let mut events = provider.events();
         stack.bootstrap().await.expect("the cache has enough");
-        // arti's task, which reads the cache once more, has run when this event is passed on.
         events.next().await;
         assert_eq!(netdir().n_missing(), late.len());
         assert!(differing(&netdir()) > 0, "some of these HSDirs come late");
