@@ -1,4 +1,4 @@
-//! The cryptography of every TLS connection: to relays, to other nodes, and to backends.
+//! The cryptography of the TLS connections to other nodes and to backends.
 //!
 //! The process's default rustls provider belongs to the embedding program. RustBalance neither
 //! reads nor sets it.
@@ -6,10 +6,10 @@
 use rustls::crypto::CryptoProvider;
 use rustls::crypto::ring::{self, cipher_suite, kx_group};
 
-/// Returns rustls's provider for *ring*. A guard sees the suites and groups in their order, and
-/// rustls's defaults differ between its versions, so both are listed here.
+/// Returns rustls's provider for *ring*. rustls's defaults differ between its versions, so the
+/// suites and groups are listed here.
 #[expect(clippy::allow_attributes, reason = "only some versions of rustls give the warning")]
-#[allow(deprecated, reason = "another provider would change the ClientHello that guards see")]
+#[allow(deprecated, reason = "links use ring too, and another provider would be a second")]
 pub fn provider() -> CryptoProvider {
     CryptoProvider {
         cipher_suites: vec![
