@@ -9,7 +9,7 @@ use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use rustbalance_link::CoreRuntime;
 use rustbalance_types::clock;
-use support::directory::{Authority, Directory as Documents, PROTOCOLS, database};
+use support::directory::{Authority, Directory as Documents, PROTOCOLS, database, folder_of_2019};
 use support::lies::{mutate, seed};
 use tor_netdir::MdReceiver as _;
 
@@ -186,6 +186,20 @@ fn four_million_empty_lines_are_refused_unparsed() {
     }
     assert_eq!(world.round(|_, _| vec![b'\n'; 4_000_000]).0, Some(FalseAnswer::Microdescs));
     assert_eq!(world.catch_up(), 1);
+}
+
+#[test]
+fn nothing_of_the_public_directory_of_2019_is_refused() {
+    let Some(folder) = folder_of_2019() else { return };
+    let tolerant = "[arti.directory_tolerance]\npost_valid_tolerance = \"100 years\"\n";
+    let mut world = World::of(Documents::read(&folder), tolerant);
+    for _ in 0..3 {
+        assert_eq!(world.round(|world, request| world.honest(request).into_bytes()).0, None);
+    }
+    assert!(world.directory.is_complete());
+    world.restart();
+    assert!(world.directory.is_complete());
+    assert_eq!(world.stored_consensuses(), [world.newest().consensus.clone()]);
 }
 
 /// Release 0.6.0 reads the cache with arti's directory manager.

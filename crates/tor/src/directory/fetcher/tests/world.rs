@@ -1,5 +1,6 @@
 //! A network with three authorities, and a fetcher with a real cache, for the tests beside this.
 
+use std::collections::HashSet;
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
@@ -8,9 +9,11 @@ use digest::Digest as _;
 use rustbalance_types::clock;
 use support::directory::{Authority, Directory as Documents, PROTOCOLS, database};
 use support::program::Place;
+use tor_checkable::SelfSigned as _;
 use tor_dirmgr::DirMgrConfig;
 use tor_llcrypto::d::{Sha3_256, Sha256};
 use tor_netdir::MdReceiver as _;
+use tor_netdoc::doc::authcert::AuthCert;
 
 use crate::ArtiSettings;
 use crate::directory::fetcher::{FetchTime, Fetcher, RoundEnd};
@@ -38,8 +41,13 @@ pub(super) struct World {
 
 impl World {
     pub(super) fn new() -> World {
-        let (place, first) = (Place::new(), documents(0));
-        let tables: toml::Table = first.arti_tables().parse().expect("it is TOML");
+        World::of(documents(0), "")
+    }
+
+    /// A network that has published `first`. `more_tables` configure the fetcher.
+    pub(super) fn of(first: Documents, more_tables: &str) -> World {
+        let place = Place::new();
+        let tables: toml::Table = (first.arti_tables() + more_tables).parse().expect("it is TOML");
         let tables = tables["arti"].as_table().expect("it is a table");
         let settings = ArtiSettings::check(tables, &place.path(""), None).expect("they are valid");
         let config = settings.config().dir_mgr_config().expect("it is complete");
@@ -98,13 +106,15 @@ impl World {
             DirRequest::Consensus { base: Some(base), .. } => diff(base, &newest.consensus),
             DirRequest::Certificates(request) => {
                 let is_asked = |text: &&String| {
-                    request.keys().any(|keys| text.contains(&keys.id_fingerprint.as_hex_upper()))
+                    let parsed = AuthCert::parse(text).expect("it is a certificate");
+                    let keys = parsed.dangerously_assume_wellsigned().dangerously_peek().key_ids();
+                    request.keys().any(|asked| *asked == keys)
                 };
                 newest.certificates.iter().filter(is_asked).cloned().collect()
             }
             DirRequest::Microdescs(request) => {
-                let is_asked =
-                    |text: &&String| request.digests().any(|it| *it == *Sha256::digest(text));
+                let asked = HashSet::<&[u8]>::from_iter(request.digests().map(|it| &it[..]));
+                let is_asked = |text: &&String| asked.contains(&Sha256::digest(text)[..]);
                 newest.microdescs.iter().filter(is_asked).cloned().collect()
             }
         }
