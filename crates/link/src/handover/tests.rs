@@ -1,6 +1,8 @@
 //! Each process is a group of cores here, and all run on one ring. The relay is a rustls server, so
 //! a record that is lost, repeated or out of turn ends its link.
 
+mod released;
+
 use std::io::{Read as _, Write as _};
 use std::os::unix::net::UnixStream;
 use std::sync::{Arc, Weak};
