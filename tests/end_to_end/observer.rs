@@ -7,6 +7,7 @@ use std::io::ErrorKind;
 use nix::sys::signal::{Signal, kill};
 use rustbalance_lab::client::fresh_user;
 use rustbalance_lab::{OnionService, OnionServiceSpec, wait_until};
+use rustbalance_types::clock;
 use support::observer::{ObservedLink, Observer};
 
 use crate::service::{Service, Spec, echo, echoes};
@@ -92,10 +93,12 @@ fn records_have_c_tors_lengths_from_the_handshake_to_the_stop() {
 
     // We hold more than 15 circuits, and a DESTROY for each would show. At rest, a link carries
     // only a cell of padding every few seconds.
-    let mut before = 0;
+    let (mut before, mut changed_at) = (0, clock::now());
     let is_at_rest = || {
-        std::thread::sleep(std::time::Duration::from_secs(2));
-        (cells(&observers[1]) == std::mem::replace(&mut before, cells(&observers[1]))).then_some(())
+        if cells(&observers[1]) != before {
+            (before, changed_at) = (cells(&observers[1]), clock::now());
+        }
+        (clock::since(changed_at).as_secs() >= 2).then_some(())
     };
     wait_until("our links rest", 120, is_at_rest).expect("no client comes");
     ours.signal(Signal::SIGTERM);

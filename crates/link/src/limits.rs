@@ -7,8 +7,6 @@
 use rustbalance_circuit::cell::CELL_BYTES;
 use rustbalance_types::limits::INSTANCES_MAX;
 
-use crate::tls::sealed_bytes_max;
-
 /// The longest head of an HTTP proxy's answer.
 pub(crate) const PROXY_ANSWER_BYTES_MAX: usize = 16 * 1024;
 /// The most headers in that answer.
@@ -251,8 +249,6 @@ pub(crate) const CLOCK_FAST_SECONDS_MIN: u64 = 3600;
 const _: () = assert!(DESTROY_HELD_MS < GUARD_UNDO_MS_MAX);
 const _: () = assert!(6 * CREATE_LATE_MS < GUARD_ANSWER_MS_MAX);
 const _: () = assert!(CHUNK_BYTES <= RECORD_DATA_BYTES_MAX);
-// Pooled buffers have power-of-two sizes, and a batch must fit into 128 KiB.
-const _: () = assert!(sealed_bytes_max(BATCH_CELLS_MAX * CELL_BYTES) <= 128 * 1024);
 const _: () = assert!(OFFER_DIAL_SECONDS_MAX < OFFER_SECONDS_MAX);
 const _: () = assert!(PACING_SHARES.least < PACING_LOW_SHARE);
 const _: () = assert!(PACING_LOW_SHARE < PACING_SHARES.first && PACING_SHARES.most > 1.0);

@@ -4,8 +4,8 @@
 //! arti's timer does not see the cells that RustBalance's circuit engines send on the same link. It
 //! would thus pad a busy link, which neither arti nor C tor normally does. Therefore the
 //! multiplexer drops arti's PADDING cells, and uses this timer to send its own PADDING after a
-//! random time without any cell. As in C tor, a received cell restarts the timer too; arti's does
-//! not, so that it sends more padding than its relay.
+//! random time without any cell. As in C tor, a received cell restarts the timer too. Otherwise we
+//! would send more padding than the relay, which an observer can count.
 //!
 //! Every link also has a *keepalive*, as in C tor: a PADDING after five minutes without a sent cell.
 

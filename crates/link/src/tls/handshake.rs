@@ -20,7 +20,7 @@ use super::session::TlsSession;
 use crate::limits;
 
 /// The state of a handshake after OpenSSL has read all that has arrived.
-enum Progress {
+enum HandshakeState {
     WantsBytes(OpensslConnection),
     /// The session, and the relay's certificate.
     Done(TlsSession, Option<Vec<u8>>),
@@ -40,8 +40,10 @@ pub(crate) async fn connect(
         // After a failure, the flight is OpenSSL's alert.
         let sent = stream.write_all(&flight).await;
         connection = match progress? {
-            Progress::WantsBytes(connection) => sent.map(|()| connection)?,
-            Progress::Done(session, certificate) => return sent.map(|()| (session, certificate)),
+            HandshakeState::WantsBytes(connection) => sent.map(|()| connection)?,
+            HandshakeState::Done(session, certificate) => {
+                return sent.map(|()| (session, certificate));
+            }
         };
         match stream.read(&mut received).await? {
             0 => return Err(io::ErrorKind::UnexpectedEof.into()),
@@ -54,18 +56,20 @@ pub(crate) async fn connect(
 fn advance(
     client: &TlsClient,
     mut connection: OpensslConnection,
-) -> (Vec<u8>, io::Result<Progress>) {
+) -> (Vec<u8>, io::Result<HandshakeState>) {
     let outcome = connection.do_handshake();
     let flight = std::mem::take(&mut connection.get_mut().unsent);
     let progress = match outcome {
         Ok(()) => finish(client, connection),
-        Err(error) if error.code() == ErrorCode::WANT_READ => Ok(Progress::WantsBytes(connection)),
+        Err(error) if error.code() == ErrorCode::WANT_READ => {
+            Ok(HandshakeState::WantsBytes(connection))
+        }
         Err(error) => Err(io::Error::new(io::ErrorKind::InvalidData, error)),
     };
     (flight, progress)
 }
 
-fn finish(client: &TlsClient, mut connection: OpensslConnection) -> io::Result<Progress> {
+fn finish(client: &TlsClient, mut connection: OpensslConnection) -> io::Result<HandshakeState> {
     let certificate = connection.ssl().peer_certificate().map(|own| own.to_der()).transpose()?;
     let mut unread = Vec::from(std::mem::take(&mut connection.get_mut().received));
     let mut session = match record_layer(client, connection.ssl()) {
@@ -79,7 +83,7 @@ fn finish(client: &TlsClient, mut connection: OpensslConnection) -> io::Result<P
         let text = "the relay has sent data, or closed the link, within the TLS handshake";
         return Err(io::Error::new(io::ErrorKind::InvalidData, text));
     }
-    Ok(Progress::Done(session, certificate))
+    Ok(HandshakeState::Done(session, certificate))
 }
 
 /// Returns the record layer that continues `connection`; `None` for TLS 1.2.

@@ -12,8 +12,10 @@
 
 use std::ops::Range;
 
+use rustbalance_circuit::cell::CELL_BYTES;
+
 use super::record::{HEADER_BYTES, TAG_BYTES};
-use crate::limits::{CHUNK_BYTES, WRITE_BYTES_MAX};
+use crate::limits::{BATCH_CELLS_MAX, CHUNK_BYTES, WRITE_BYTES_MAX};
 
 /// Returns the contents of the records for cells of `bytes` that are sent together.
 pub(super) fn records(bytes: usize) -> impl Iterator<Item = Range<usize>> {
@@ -32,11 +34,12 @@ pub(crate) const fn sealed_bytes_max(bytes: usize) -> usize {
     bytes + records_max * (HEADER_BYTES + 1 + TAG_BYTES)
 }
 
+// Pooled buffers have power-of-two sizes, and a batch must fit into 128 KiB.
+const _: () = assert!(sealed_bytes_max(BATCH_CELLS_MAX * CELL_BYTES) <= 128 * 1024);
+
 #[cfg(test)]
 mod tests {
-    use rustbalance_circuit::cell::CELL_BYTES;
-
-    use super::{records, sealed_bytes_max};
+    use super::{CELL_BYTES, records, sealed_bytes_max};
 
     #[test]
     fn records_end_with_chunks_and_writes_and_fit_their_buffer() {
