@@ -7,7 +7,7 @@
 //! random time without any cell. As in C tor, a received cell restarts the timer too. Otherwise we
 //! would send more padding than the relay, which an observer can count.
 //!
-//! Every link also has a *keepalive*, as in C tor: a PADDING after five minutes without a sent cell.
+//! Every link also has a *keepalive*, as in C tor: a PADDING after five minutes of sending nothing.
 
 use std::time::{Duration, Instant};
 

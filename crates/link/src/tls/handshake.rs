@@ -20,7 +20,7 @@ use super::session::TlsSession;
 use crate::limits;
 
 /// The state of a handshake after OpenSSL has read all that has arrived.
-enum HandshakeState {
+enum TlsProgress {
     WantsBytes(OpensslConnection),
     /// The session, and the relay's certificate.
     Done(TlsSession, Option<Vec<u8>>),
@@ -40,8 +40,8 @@ pub(crate) async fn connect(
         // After a failure, the flight is OpenSSL's alert.
         let sent = stream.write_all(&flight).await;
         connection = match progress? {
-            HandshakeState::WantsBytes(connection) => sent.map(|()| connection)?,
-            HandshakeState::Done(session, certificate) => {
+            TlsProgress::WantsBytes(connection) => sent.map(|()| connection)?,
+            TlsProgress::Done(session, certificate) => {
                 return sent.map(|()| (session, certificate));
             }
         };
@@ -56,20 +56,20 @@ pub(crate) async fn connect(
 fn advance(
     client: &TlsClient,
     mut connection: OpensslConnection,
-) -> (Vec<u8>, io::Result<HandshakeState>) {
+) -> (Vec<u8>, io::Result<TlsProgress>) {
     let outcome = connection.do_handshake();
     let flight = std::mem::take(&mut connection.get_mut().unsent);
     let progress = match outcome {
         Ok(()) => finish(client, connection),
         Err(error) if error.code() == ErrorCode::WANT_READ => {
-            Ok(HandshakeState::WantsBytes(connection))
+            Ok(TlsProgress::WantsBytes(connection))
         }
         Err(error) => Err(io::Error::new(io::ErrorKind::InvalidData, error)),
     };
     (flight, progress)
 }
 
-fn finish(client: &TlsClient, mut connection: OpensslConnection) -> io::Result<HandshakeState> {
+fn finish(client: &TlsClient, mut connection: OpensslConnection) -> io::Result<TlsProgress> {
     let certificate = connection.ssl().peer_certificate().map(|own| own.to_der()).transpose()?;
     let mut unread = Vec::from(std::mem::take(&mut connection.get_mut().received));
     let mut session = match record_layer(client, connection.ssl()) {
@@ -83,7 +83,7 @@ fn finish(client: &TlsClient, mut connection: OpensslConnection) -> io::Result<H
         let text = "the relay has sent data, or closed the link, within the TLS handshake";
         return Err(io::Error::new(io::ErrorKind::InvalidData, text));
     }
-    Ok(HandshakeState::Done(session, certificate))
+    Ok(TlsProgress::Done(session, certificate))
 }
 
 /// Returns the record layer that continues `connection`; `None` for TLS 1.2.
