@@ -195,6 +195,10 @@ pub(crate) const PROTOCOLS_OBEYED_SECONDS: u64 = 4 * 24 * 3600;
 /// Some relays' microdescriptors cannot be fetched or parsed.
 pub(crate) const DIRECTORY_MISSING_PERCENT_MAX: usize = 1;
 
+/// After so many failed series of requests, microdescriptors within that share stay missing until
+/// the next consensus. Each series draws its directory cache anew.
+pub(crate) const MICRODESC_SERIES_MAX: u32 = 3;
+
 /// The most rows of the directory cache that one transaction changes. It bounds SQLite's journal.
 pub(crate) const DIRECTORY_ROWS_PER_COMMIT_MAX: usize = 1_000;
 

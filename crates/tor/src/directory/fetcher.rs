@@ -38,13 +38,13 @@ pub(super) struct Fetcher {
     newest: Option<(SystemTime, SystemTime)>,
     /// Microdescriptors of the directory in use that the disk has lost.
     lost: HashSet<MdDigest>,
-    /// Whether a whole series of requests has left some microdescriptors missing.
-    has_tried_microdescs: bool,
     /// Whether the last diff did not apply. Our own copy of the consensus may be the cause.
     needs_whole_consensus: bool,
     /// What the current round of requests is for, until it has got that.
     round: Option<FetchStep>,
-    retries: Retries,
+    /// For a consensus and its certificates. Missing microdescriptors must not delay these.
+    consensus_retries: Retries,
+    microdesc_retries: Retries,
 }
 
 /// The directory of a verified consensus that is not in use yet.
@@ -86,10 +86,10 @@ impl Fetcher {
             next: None,
             newest: directory.current().map(|netdir| newest(netdir.lifetime())),
             lost: HashSet::new(),
-            has_tried_microdescs: false,
             needs_whole_consensus: false,
             round: None,
-            retries: Retries::default(),
+            consensus_retries: Retries::default(),
+            microdesc_retries: Retries::default(),
             directory,
         }
     }
@@ -118,14 +118,20 @@ impl Fetcher {
             missing.for_each(|digest| _ = absent.remove(digest));
             self.lost = absent;
         }
-        let step = self.step(now.wall).unwrap_or(FetchStep::Consensus);
-        self.directory.progress.send_replace((step, self.retries.pause_end));
+        let progress = match self.microdesc_step() {
+            Some(step) => (step, self.microdesc_retries.pause_end),
+            None => (self.consensus_step(), self.consensus_retries.pause_end),
+        };
+        self.directory.progress.send_replace(progress);
     }
 
     /// Returns the requests that are due, if any. [`Self::end_round`] follows their answers.
     pub(super) fn begin_round(&mut self, now: FetchTime) -> Vec<DirRequest> {
-        let is_paused = self.retries.pause_end.is_some_and(|end| now.instant < end);
-        self.round = self.step(now.wall).filter(|_| !is_paused);
+        let microdescs = self.microdesc_step();
+        let microdescs = microdescs.filter(|_| !self.microdesc_retries.is_paused(now.instant));
+        let is_due =
+            self.is_consensus_due(now.wall) && !self.consensus_retries.is_paused(now.instant);
+        self.round = microdescs.or_else(|| is_due.then(|| self.consensus_step()));
         match self.round {
             None => Vec::new(),
             Some(FetchStep::Consensus) => {
@@ -188,58 +194,57 @@ impl Fetcher {
     pub(super) fn end_round(&mut self, now: FetchTime) -> RoundEnd {
         let Some(round) = self.round.take() else { return RoundEnd::Stay };
         let schedules = &self.directory.config.schedule;
-        let within = match round {
+        let (retries, within) = match round {
             FetchStep::Consensus if self.claimed.is_some() => {
-                self.retries.begin_series();
+                self.consensus_retries.begin_series();
                 return RoundEnd::Stay;
             }
-            FetchStep::Microdescs { .. } if self.wanted_count() == 0 => {
-                self.retries = Retries::default();
-                return RoundEnd::Stay;
+            FetchStep::Microdescs { .. } if self.wanted_count() == 0 => return RoundEnd::Stay,
+            FetchStep::Consensus => (&mut self.consensus_retries, schedules.retry_consensus()),
+            FetchStep::Certificates => (&mut self.consensus_retries, schedules.retry_certs()),
+            FetchStep::Microdescs { .. } => {
+                (&mut self.microdesc_retries, schedules.retry_microdescs())
             }
-            FetchStep::Consensus => schedules.retry_consensus(),
-            FetchStep::Certificates => schedules.retry_certs(),
-            FetchStep::Microdescs { .. } => schedules.retry_microdescs(),
         };
         let pause_max = Duration::from_secs(match self.directory.netdir(Timeliness::Timely) {
             Ok(_) => limits::DIRECTORY_RENEW_SECONDS,
             Err(_) => limits::NETWORK_RETRY_SECONDS,
         });
-        if !self.retries.note_failure(within, schedules.retry_bootstrap(), pause_max, now.instant) {
+        if !retries.note_failure(within, schedules.retry_bootstrap(), pause_max, now.instant) {
             return RoundEnd::Stay;
         }
-        // While `next` is not usable, its microdescriptors and a later consensus take turns.
-        self.has_tried_microdescs =
-            matches!(round, FetchStep::Microdescs { .. }) || self.next.is_none();
-        self.claimed.take().map_or(RoundEnd::Leave, |_| RoundEnd::Refuse(FalseAnswer::UnknownKeys))
+        match self.claimed.take_if(|_| round == FetchStep::Certificates) {
+            Some(_) => RoundEnd::Refuse(FalseAnswer::UnknownKeys),
+            None => RoundEnd::Leave,
+        }
     }
 
     /// Returns the time until a request may become due, if that lies ahead.
     pub(super) fn time_to_wait(&self, now: FetchTime) -> Option<Duration> {
-        let pause = self.retries.pause_end.and_then(|end| end.checked_duration_since(now.instant));
+        let ends = [self.consensus_retries.pause_end, self.microdesc_retries.pause_end];
+        let pauses = ends.into_iter().filter_map(|end| end?.checked_duration_since(now.instant));
         let renewal = self.newest.and_then(|(_, at)| at.duration_since(now.wall).ok());
-        pause.into_iter().chain(renewal).filter(|wait| !wait.is_zero()).min()
+        pauses.chain(renewal).filter(|wait| !wait.is_zero()).min()
     }
 
-    /// Ends the pause, and reads the disk again. Call after a step of the clock.
+    /// Ends the pauses, and reads the disk again. Call after a step of the clock.
     pub(super) fn try_again(&mut self) {
-        self.retries = Retries::default();
+        (self.consensus_retries, self.microdesc_retries) = Default::default();
         self.cache.forget_reading();
     }
 
-    fn step(&self, now: SystemTime) -> Option<FetchStep> {
+    fn consensus_step(&self) -> FetchStep {
+        if self.claimed.is_some() { FetchStep::Certificates } else { FetchStep::Consensus }
+    }
+
+    /// Returns `None` if no microdescriptor is missing, or only a few that no cache seems to have.
+    fn microdesc_step(&self) -> Option<FetchStep> {
         let missing = self.wanted_count();
         let listed = self.next.as_ref().map_or(missing, |next| next.file.listed.len());
-        let microdescs = (missing > 0).then_some(FetchStep::Microdescs { missing, listed });
-        if self.claimed.is_some() {
-            Some(FetchStep::Certificates)
-        } else if microdescs.is_some() && !self.has_tried_microdescs {
-            microdescs
-        } else if self.is_consensus_due(now) {
-            Some(FetchStep::Consensus)
-        } else {
-            microdescs.filter(|_| self.next.is_some())
-        }
+        let has_given_up = self.microdesc_retries.failed_series >= limits::MICRODESC_SERIES_MAX
+            && self.next.is_none()
+            && self.directory.is_complete();
+        (missing > 0 && !has_given_up).then_some(FetchStep::Microdescs { missing, listed })
     }
 
     fn is_consensus_due(&self, now: SystemTime) -> bool {
@@ -299,10 +304,9 @@ impl Fetcher {
         self.next = Some(NextDirectory { netdir: GrowingNetDir::Partial(partial), params, file });
         self.claimed = None;
         self.lost.clear();
-        self.has_tried_microdescs = false;
         self.needs_whole_consensus = false;
         self.round = None;
-        self.retries = Retries::default();
+        (self.consensus_retries, self.microdesc_retries) = Default::default();
         Ok(())
     }
 

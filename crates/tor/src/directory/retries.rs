@@ -12,6 +12,7 @@ pub(super) struct Retries {
     /// The failures of the current series, and its pauses.
     series: Option<(u32, RetryDelay)>,
     between_series: Option<RetryDelay>,
+    pub(super) failed_series: u32,
     /// No download begins before this time.
     pub(super) pause_end: Option<Instant>,
 }
@@ -20,6 +21,10 @@ impl Retries {
     /// Begins a new series. The pause between series keeps its length.
     pub(super) fn begin_series(&mut self) {
         self.series = None;
+    }
+
+    pub(super) fn is_paused(&self, now: Instant) -> bool {
+        self.pause_end.is_some_and(|end| now < end)
     }
 
     /// Records a failure, and pauses for at most `pause_max`. Returns whether the series has ended.
@@ -35,6 +40,7 @@ impl Retries {
         let has_ended = *failures >= within.n_attempts();
         let pause = if has_ended {
             self.series = None;
+            self.failed_series = self.failed_series.saturating_add(1);
             let pauses = self.between_series.get_or_insert_with(|| between.schedule());
             pauses.next_delay(&mut rand::rng())
         } else {

@@ -81,17 +81,19 @@ fn a_lying_cache_leaves_nothing_behind_and_the_next_honest_answers_are_taken() {
         for _ in 0..6 {
             for _ in 0..25 {
                 let is_honest = rng.random_ratio(1, 8);
-                let (refusal, end) = world.round(|world, request| match is_honest {
-                    true => world.honest(request).into_bytes(),
-                    false => lie(world, request, &mut rng),
+                let (refusal, end) = world.round(|world, request| {
+                    if is_honest {
+                        world.honest(request).into_bytes()
+                    } else {
+                        lie(world, request, &mut rng)
+                    }
                 });
                 refused.extend(refusal);
                 refused.extend(if let RoundEnd::Refuse(it) = end { Some(it) } else { None });
                 assert_authentic(&world);
             }
-            // Three for the keys of a false consensus, one for each kind of document, and three
-            // for the rest of a series that asks for a later consensus.
-            assert!(world.catch_up() <= 9);
+            // Three for the keys of a false consensus, and one for each kind of document.
+            assert!(world.catch_up() <= 6);
             assert_authentic(&world);
             if rng.random_ratio(1, 4) {
                 world.restart();
@@ -235,9 +237,44 @@ fn a_cache_that_is_removed_is_filled_again_with_the_next_consensus() {
     world.catch_up();
     std::fs::remove_dir_all(&world.config.cache_dir).expect("it is ours");
     world.publish();
-    assert_eq!(world.catch_up(), 2);
+    // The consensus, its new microdescriptors, and those that only the memory has.
+    for _ in 0..3 {
+        world.round(|world, request| world.honest(request).into_bytes());
+    }
     world.restart();
     assert!(world.is_current());
+}
+
+#[test]
+fn only_a_few_microdescriptors_are_ever_given_up() {
+    for (withheld, requests) in [(2, 9), (3, 30)] {
+        let valid_after = clock::wall() - 60 * HOUR;
+        let mut documents = Documents::signed_by(&*AUTHORITIES, 200, valid_after, PROTOCOLS);
+        documents.microdescs.truncate(200 - withheld);
+        let mut world = World::of(documents, "");
+        let mut asked = 0;
+        for _ in 0..32 {
+            world.round(|world, request| {
+                asked += usize::from(matches!(request, DirRequest::Microdescs(_)));
+                world.honest(request).into_bytes()
+            });
+        }
+        assert_eq!(asked, requests);
+    }
+}
+
+#[test]
+fn missing_microdescriptors_do_not_delay_the_next_consensus() {
+    let mut world = World::new();
+    for _ in 0..2 {
+        world.round(|world, request| world.honest(request).into_bytes());
+    }
+    let now = world.refresh();
+    assert!(matches!(world.fetcher.begin_round(now)[..], [DirRequest::Microdescs(_)]));
+    world.fetcher.end_round(now);
+    assert!(matches!(world.fetcher.begin_round(now)[..], [DirRequest::Consensus { .. }]));
+    world.fetcher.end_round(now);
+    assert!(world.fetcher.begin_round(now).is_empty());
 }
 
 #[test]
