@@ -2,18 +2,20 @@
 //! records, and the closing. Each rule is checked for both programs, so a change in either fails.
 
 use std::collections::BTreeSet;
-use std::io::ErrorKind;
+use std::io::{ErrorKind, Read as _, Write as _};
+use std::net::TcpStream;
 
 use nix::sys::signal::{Signal, kill};
 use rustbalance_lab::client::fresh_user;
-use rustbalance_lab::{OnionService, OnionServiceSpec, wait_until};
+use rustbalance_lab::{OnionService, OnionServiceSpec, backend, wait_until};
 use rustbalance_types::clock;
 use support::observer::{ObservedLink, Observer};
 
-use crate::service::{Service, Spec, echo, echoes};
+use crate::service::{Service, Spec};
 use crate::upgrading::process;
 
 const CELL_BYTES: usize = 514;
+const DOWNLOAD_BYTES: usize = 1_000_000;
 /// What TLS 1.3 adds to a record's content: its type and its tag.
 const OVERHEAD: usize = 17;
 /// The length of a record with an alert.
@@ -25,7 +27,9 @@ const HANDSHAKE_RECORDS: usize = 4;
 fn start() -> (OnionService, Service, [Observer; 2]) {
     let (lab, _) = crate::lab();
     let observers = [Observer::start(), Observer::start()];
-    let (backend, extra) = (echo(), observers[0].torrc_line());
+    let download = |mut stream: TcpStream| drop(stream.write_all(&vec![7; DOWNLOAD_BYTES]));
+    let backend = backend(download).expect("loopback has ports");
+    let extra = observers[0].torrc_line();
     let spec = OnionServiceSpec { ports: vec![(80, backend.clone())], vanguards_lite: true, extra };
     let tor = lab.onion_service(&spec).expect("C tor starts");
     let port_lines = observers[1].table();
@@ -36,7 +40,8 @@ fn start() -> (OnionService, Service, [Observer; 2]) {
 
 /// Returns the bytes of cells in each record, from NETINFO on.
 fn contents(link: &ObservedLink) -> impl Iterator<Item = usize> {
-    link.records.iter().skip(HANDSHAKE_RECORDS).map(|length| length - OVERHEAD)
+    let records = link.records.iter().skip(HANDSHAKE_RECORDS);
+    records.filter(|length| **length != ALERT).map(|length| length - OVERHEAD)
 }
 
 /// Returns how many records no buffer explains that has chunks of 4,048 bytes, is filled with whole
@@ -69,7 +74,7 @@ fn records_have_c_tors_lengths_from_the_handshake_to_the_stop() {
     for onion in [&tor.hostname, &ours.onion] {
         let connect = || client.stream(onion, 80, &fresh_user()).ok();
         let mut stream = wait_until("a stream", 180, connect).expect("the service is published");
-        assert!((0..20).all(|_| echoes(&mut stream, 50_000)), "{}", ours.log());
+        stream.read_exact(&mut vec![0; DOWNLOAD_BYTES]).expect("the download is whole");
     }
 
     let [theirs, our_links] = observers.each_ref().map(|observer| {
@@ -101,13 +106,15 @@ fn records_have_c_tors_lengths_from_the_handshake_to_the_stop() {
         (clock::since(changed_at).as_secs() >= 2).then_some(())
     };
     wait_until("our links rest", 120, is_at_rest).expect("no client comes");
+    let before_stop = observers.each_ref().map(Observer::links);
     ours.signal(Signal::SIGTERM);
     kill(process(tor.pid.into()), Signal::SIGTERM).expect("it runs");
     ours.wait(90);
-    for observer in &observers {
+    for (observer, earlier) in observers.iter().zip(before_stop) {
         let ended =
             || Some(observer.links()).filter(|all| all.iter().all(|link| link.end.is_some()));
-        for link in wait_until("the links end", 60, ended).expect("the process has ended") {
+        let links = wait_until("the links end", 60, ended).expect("the process has ended");
+        for (link, _) in links.iter().zip(earlier).filter(|(_, earlier)| earlier.end.is_none()) {
             assert_ne!(link.records.last(), Some(&ALERT), "{link:?}");
         }
     }

@@ -71,7 +71,8 @@ fn first_at<T>(start: impl FnOnce(SocketAddr) -> T) -> ClientHello {
 fn fields(record: &[u8]) -> ClientHello {
     let rest = &mut &record[..];
     // The lengths depend on the server name, which is random.
-    let head = take(rest, 5 + 4 + 2 + 32 + 1 + 32);
+    let head = take(rest, 5 + 4 + 2 + 32 + 1);
+    let _session_id = take(rest, head[43].into());
     let mut fields = vec![
         format!("versions {:02x?} {:02x?}, session ID of {}", &head[..3], &head[9..11], head[43]),
         format!("suites {:02x?}", take_list(rest)),

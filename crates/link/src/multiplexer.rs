@@ -24,8 +24,10 @@ pub use self::framing::LinkCell;
 use self::padding::Padding;
 use crate::limits;
 
-/// The VERSIONS cell that is sent in place of arti's, which lacks version 3 and so is shorter. A
-/// client's cell is in no transcript. If a relay has neither 4 nor 5, arti closes the link.
+/// arti's VERSIONS cell. It lacks version 3, and so is shorter than C tor's.
+pub(crate) const ARTI_VERSIONS: [u8; 9] = [0, 0, command::VERSIONS, 0, 4, 0, 4, 0, 5];
+/// The cell that is sent in its place; a client's cell is in no transcript. If a relay has neither
+/// version 4 nor 5, arti closes the link.
 pub(crate) const C_TOR_VERSIONS: [u8; 11] = [0, 0, command::VERSIONS, 0, 6, 0, 3, 0, 4, 0, 5];
 
 /// An owner of circuits on a link.
@@ -116,7 +118,7 @@ impl Multiplexer {
                 // Report the handshake cell as sent, but do not send it.
                 sink.sent(cell);
             } else if !is_dropped && self.ids.admit(LinkParty::Arti, cell, now, sink) {
-                let is_versions = cell.command == command::VERSIONS;
+                let is_versions = cell.bytes == ARTI_VERSIONS;
                 wire.extend_from_slice(if is_versions { &C_TOR_VERSIONS } else { cell.bytes });
                 self.padding.note_sent(now);
             }

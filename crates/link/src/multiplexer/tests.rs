@@ -10,10 +10,9 @@ use rustbalance_circuit::cell::command::{
 use rustbalance_circuit::cell::{BODY_AT, CELL_BYTES, empty};
 use rustbalance_types::clock;
 
-use super::{CellSink, LinkCell, LinkParty, Multiplexer};
+use super::{ARTI_VERSIONS, CellSink, LinkCell, LinkParty, Multiplexer};
 use crate::limits::ID_HELD_SECONDS;
 
-const VERSIONS_CELL: [u8; 9] = [0, 0, VERSIONS, 0, 4, 0, 4, 0, 5];
 const ONE: LinkParty = LinkParty::Engine(1);
 const TWO: LinkParty = LinkParty::Engine(2);
 /// `nf_ito_low` and `nf_ito_high`.
@@ -61,8 +60,8 @@ struct Link {
 impl Link {
     fn new() -> Link {
         let (mut multiplexer, now) = (Multiplexer::default(), clock::now());
-        multiplexer.send_for_arti(&VERSIONS_CELL, &mut Vec::new(), now, &mut Routed::default());
-        multiplexer.receive(&VERSIONS_CELL, now, &mut Routed::default());
+        multiplexer.send_for_arti(&ARTI_VERSIONS, &mut Vec::new(), now, &mut Routed::default());
+        multiplexer.receive(&ARTI_VERSIONS, now, &mut Routed::default());
         Link { multiplexer, now, rng: StdRng::seed_from_u64(1), timer: None }
     }
 
@@ -135,7 +134,7 @@ impl Link {
 
 /// A link's bytes: VERSIONS, and random cells, each with its ID. Variable cells count as ID 0.
 fn random_cells(rng: &mut StdRng) -> Vec<(u32, Vec<u8>)> {
-    let mut cells = vec![(0, VERSIONS_CELL.to_vec())];
+    let mut cells = vec![(0, ARTI_VERSIONS.to_vec())];
     for _ in 0..40 {
         let id = rng.random_range(0..4);
         let command = [RELAY, RELAY, NETINFO, 127, VERSIONS, VARIABLE, 255][rng.random_range(0..7)];
@@ -175,20 +174,21 @@ fn each_party_gets_its_cells_however_the_bytes_are_cut() {
 }
 
 #[test]
-fn the_bytes_of_arti_leave_unchanged_and_as_whole_cells() {
+fn the_bytes_of_arti_leave_as_whole_cells_and_only_versions_changes() {
     let (mut rng, now) = (StdRng::seed_from_u64(2), clock::now());
     for piece_bytes in (1..=530).chain([1028, 16_384, 100_000]) {
         let (mut multiplexer, mut wire) = (Multiplexer::default(), Vec::new());
         let (mut bytes, mut ends) = (Vec::new(), vec![0]);
         for (_, cell) in random_cells(&mut rng) {
             bytes.extend(cell);
-            ends.push(bytes.len());
+            ends.push(bytes.len() + 2);
         }
         for piece in bytes.chunks(piece_bytes) {
             multiplexer.send_for_arti(piece, &mut wire, now, &mut Routed::default());
             assert!(ends.contains(&wire.len()));
         }
-        assert!(wire == bytes, "pieces of {piece_bytes} bytes");
+        let expected = [&[0, 0, VERSIONS, 0, 6, 0, 3], &bytes[5..]].concat();
+        assert!(wire == expected, "pieces of {piece_bytes} bytes");
     }
 }
 

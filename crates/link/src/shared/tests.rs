@@ -22,13 +22,12 @@ use rustls::{ServerConnection, StreamOwned, SupportedCipherSuite};
 use super::{LinkPipe, LinkPort, SharedLink};
 use crate::group::CoreGroup;
 use crate::limits::{BATCH_CELLS_MAX, BUDGET_BYTES_MAX, DESTROY_HELD_MS};
+pub(crate) use crate::multiplexer::ARTI_VERSIONS as VERSIONS;
 use crate::multiplexer::C_TOR_VERSIONS;
 use crate::stream::LinkStream;
 use crate::tls::connect;
 use crate::tls::tests::{SUITES, records, server};
 
-/// VERSIONS with 4 and 5.
-pub(crate) const VERSIONS: [u8; 9] = [0, 0, 7, 0, 4, 0, 4, 0, 5];
 /// The range of the padding timer.
 const PADDING: (Duration, Duration) = (Duration::from_secs(100), Duration::from_secs(200));
 
