@@ -90,7 +90,9 @@ fn records_have_c_tors_lengths_from_the_handshake_to_the_stop() {
         let lengths = Vec::from_iter(links.iter().flat_map(contents));
         let unexplained: usize = links.iter().map(unexplained).sum();
         println!("{name}: first {first:?}; {unexplained} of {} records unexplained", lengths.len());
-        assert!(first.iter().any(|bytes| *bytes >= 2 * CELL_BYTES), "{name}: NETINFO is alone");
+        // Either program sends NETINFO alone if the link's circuit is gone by then.
+        let alone = first.iter().filter(|bytes| **bytes == CELL_BYTES).count();
+        assert!(2 * alone <= first.len(), "{name}: NETINFO is alone");
         assert_eq!(lengths.iter().max(), Some(&4048), "{name}");
         assert!(lengths.contains(&256), "{name}: no write has ended after 32 cells");
         assert_eq!(unexplained, 0, "{name}: {links:?}");
@@ -114,6 +116,8 @@ fn records_have_c_tors_lengths_from_the_handshake_to_the_stop() {
         let ended =
             || Some(observer.links()).filter(|all| all.iter().all(|link| link.end.is_some()));
         let links = wait_until("the links end", 60, ended).expect("the process has ended");
+        // A cell that arrives just then makes the kernel send a reset in place of the FIN.
+        assert!(links.iter().any(|link| link.end == Some(ErrorKind::UnexpectedEof)), "{links:?}");
         for (link, _) in links.iter().zip(earlier).filter(|(_, earlier)| earlier.end.is_none()) {
             assert_ne!(link.records.last(), Some(&ALERT), "{link:?}");
         }
