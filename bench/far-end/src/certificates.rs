@@ -22,6 +22,7 @@ const LIFETIME: Duration = Duration::from_secs(48 * 3600);
 const INTEGER: u8 = 2;
 const BIT_STRING: u8 = 3;
 const OCTET_STRING: u8 = 4;
+const UTC_TIME: u8 = 0x17;
 const SEQUENCE: u8 = 0x30;
 const EXPLICIT: u8 = 0xa0;
 const ED25519: &[u8] = &[6, 3, 0x2b, 0x65, 0x70];
@@ -110,12 +111,15 @@ impl Tls {
     }
 }
 
-/// An X.509 certificate with a key and nothing else: Tor's clients read only the key.
+/// An X.509 certificate with a key and nothing else: Tor's clients read only the key. OpenSSL
+/// cannot parse one without dates.
 fn x509(algorithm: &[u8], key: &[u8]) -> Vec<u8> {
     let (algorithm, empty) = (der(SEQUENCE, &[algorithm]), der(SEQUENCE, &[]));
     let key = der(SEQUENCE, &[&algorithm, &der(BIT_STRING, &[&[0], key])]);
     let (version, serial) = (der(EXPLICIT, &[&[INTEGER, 1, 2]]), [INTEGER, 1, 1]);
-    let signed = der(SEQUENCE, &[&version, &serial, &algorithm, &empty, &empty, &empty, &key]);
+    let dates = [b"000101000000Z", b"491231235959Z"].map(|date| der(UTC_TIME, &[date]));
+    let validity = der(SEQUENCE, &[&dates[0], &dates[1]]);
+    let signed = der(SEQUENCE, &[&version, &serial, &algorithm, &empty, &validity, &empty, &key]);
     der(SEQUENCE, &[&signed, &algorithm, &der(BIT_STRING, &[&[0; 65]])])
 }
 
