@@ -7,7 +7,7 @@
 
 REPO="$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)"
 readonly REPO
-readonly PACKAGES_TO_BUILD=(build-essential pkg-config)
+readonly PACKAGES_TO_BUILD=(build-essential pkg-config libssl-dev)
 readonly PACKAGES_TO_RUN=(tor nginx-light curl iproute2 systemd)
 readonly PACKAGES_OF_PEERS=(haproxy onionbalance age gdb libnginx-mod-stream faketime strace librsvg2-bin
     openssl python3-prometheus-client python3-stem python3-txtorcon apache2-bin gunicorn socat)
@@ -244,6 +244,10 @@ has_programs_of() {
         python3-dev) program=python3-config ;;
         qemu-system-x86) program=qemu-system-x86_64 ;;
         systemd) program=systemd-analyze ;;
+        libssl-dev)
+            pkg-config --atleast-version=3 openssl 2>/dev/null
+            return
+            ;;
         libnginx-mod-stream)
             [[ -e /usr/lib/nginx/modules/ngx_stream_module.so ]]
             return
@@ -441,6 +445,15 @@ epoch_here() {
     local epoch=${SOURCE_DATE_EPOCH:-}
     if [[ -z $epoch ]]; then epoch=$(git -C "$REPO" log -1 --format=%ct 2>/dev/null) || true; fi
     printf '%s\n' "${epoch:-1767225600}"
+}
+
+# package_suffix OS_RELEASE: what a package that is built on that system has behind its revision. A
+# binary needs libraries at least as new as those it was built with, so published packages come from
+# the oldest system that they are for, and only those have no suffix.
+package_suffix() {
+    local name
+    name=$(sed --quiet 's/^VERSION_CODENAME=//p' "$1" | tr --complement --delete a-z0-9)
+    if [[ $name != bookworm ]]; then say "+${name:-local}"; fi
 }
 
 # packed FILE: as gzip does it, to standard output. RUSTBALANCE_PACK_LEVEL is 1 to 9; tests take 1,

@@ -254,6 +254,26 @@ fn without_dpkg_the_programs_suffice_and_only_missing_ones_are_named() {
     std::fs::remove_file(directory.path().join("bin/ip")).expect("it was linked");
     let (passes, said) = bash(directory.path(), ensure);
     assert!(!passes && said.ends_with("again: iproute2\n"), "{said}");
+    // pkg-config looks for OpenSSL in an empty directory.
+    let (passes, said) = bash(
+        directory.path(),
+        &format!("export PKG_CONFIG_LIBDIR=$PWD PKG_CONFIG_PATH=; {ensure}"),
+    );
+    assert!(!passes && said.ends_with("again: libssl-dev iproute2\n"), "{said}");
+}
+
+#[test]
+fn only_a_package_of_debian_12_has_the_plain_revision() {
+    let directory = Directory::new("suffix");
+    for (system, suffix) in [
+        ("ID=debian\nVERSION_CODENAME=bookworm\n", ""),
+        ("ID=debian\nVERSION_CODENAME=trixie\n", "+trixie\n"),
+        ("ID=ubuntu\nVERSION_CODENAME=\"noble\"\n", "+noble\n"),
+        ("ID=debian\n", "+local\n"),
+    ] {
+        std::fs::write(directory.path().join("os-release"), system).expect("it is writable");
+        assert_eq!(bash(directory.path(), "package_suffix os-release"), (true, suffix.to_owned()));
+    }
 }
 
 /// Files below `directory` that a shell runs, by their first line, and what they read in.
