@@ -1,7 +1,9 @@
-//! What `scripts/release` builds: a static binary, the same from any directory, that needs nothing
-//! of the system below it; the image, run as Docker and Kubernetes run it; and the package in a
-//! virtual machine.
+//! What `scripts/release` builds, the same from any directory: a static binary that needs nothing
+//! of the system below it; the image, run as Docker and Kubernetes run it; and the package, on
+//! Debian 12 and 13 and in a virtual machine.
 
+mod contents;
+mod handshake;
 mod image;
 mod manual;
 mod systemd;
@@ -49,7 +51,7 @@ fn released() -> &'static Path {
         if let Some(made) = std::env::var_os("RUSTBALANCE_RELEASE") {
             return made.into();
         }
-        let out = Path::new(env!("CARGO_TARGET_TMPDIR")).join("static");
+        let out = Path::new(env!("CARGO_TARGET_TMPDIR")).join("packages");
         let _ = std::fs::remove_dir_all(&out);
         release(Path::new(env!("CARGO_MANIFEST_DIR")), &out, None);
         out
@@ -64,15 +66,21 @@ fn made(ending: &str) -> PathBuf {
     found.unwrap_or_else(|| panic!("no {ending} in {}", released().display()))
 }
 
-#[test]
-fn the_binary_needs_nothing_of_the_system_below_it() {
+/// Returns a directory with the files of the static archive.
+fn unpacked_archive() -> tempfile::TempDir {
     let dir = tempfile::tempdir().expect("a temporary directory can be made");
-    let (archive, root) = (made("-linux.tar.gz"), dir.path());
     run(Command::new("tar")
         .args(["--strip-components=1", "-xzf"])
-        .arg(archive)
+        .arg(made("-linux.tar.gz"))
         .arg("-C")
-        .arg(root));
+        .arg(dir.path()));
+    dir
+}
+
+#[test]
+fn the_static_binary_needs_nothing_of_the_system_below_it() {
+    let dir = unpacked_archive();
+    let root = dir.path();
     let binary = root.join("rustbalance");
     let said = run(Command::new("file").arg(&binary));
     assert!(said.contains("static-pie linked") && said.contains("stripped"), "{said}");
@@ -115,7 +123,7 @@ fn another_directory_makes_the_same_files() {
     release(&copy, &out, Some(&dir.path().join("built")));
     let sums = |path: &Path| std::fs::read_to_string(path.join("SHA256SUMS")).expect("it is made");
     assert_eq!(sums(&out), sums(released()));
-    assert!(sums(&out).lines().count() >= 4, "{}", sums(&out));
+    assert!(sums(&out).lines().count() >= 5, "{}", sums(&out));
 }
 
 #[test]

@@ -1,11 +1,9 @@
-//! The image, and the examples for containers.
+//! The examples for containers.
 
 use std::path::Path;
 use std::process::Command;
 
-use serde_json::Value;
-
-use super::{file, released};
+use super::file;
 use support::pod::block;
 use support::python::programs;
 
@@ -71,44 +69,4 @@ fn the_examples_have_a_right_configuration_and_stop_later_than_it_drains() {
         let hand_over = if config.cluster.enabled { 20 } else { 0 };
         assert!(seconds >= hand_over + config.drain.as_secs() + 10, "{name}: {seconds} s");
     }
-}
-
-#[test]
-fn the_image_is_complete_and_runs_as_a_user_without_rights() {
-    let dir = tempfile::tempdir().expect("a temporary directory can be made");
-    let unpacked = Command::new("tar")
-        .arg("--extract")
-        .arg("--directory")
-        .arg(dir.path())
-        .arg("--file")
-        .arg(released(".oci.tar"))
-        .status();
-    assert!(unpacked.expect("there is tar").success());
-    let read = |name: &str| -> Value {
-        let text = std::fs::read(dir.path().join(name)).expect("it is in the archive");
-        serde_json::from_slice(&text).expect("it is JSON")
-    };
-    // Each document names the next one by its hash.
-    let blob = |descriptor: &Value| {
-        let digest = descriptor["digest"].as_str().expect("it has one");
-        let path = format!("blobs/{}", digest.replace(':', "/"));
-        let bytes = std::fs::read(dir.path().join(&path)).expect("it is in the archive");
-        assert_eq!(format!("sha256:{}", rustbalance_lab::client::sha256(&bytes)), digest);
-        assert_eq!(descriptor["size"], bytes.len());
-        path
-    };
-    let manifest = read(&blob(&read("index.json")["manifests"][0]));
-    let config = read(&blob(&manifest["config"]));
-    assert_eq!(config["config"]["User"], "65532:65532");
-    let layer = blob(&manifest["layers"][0]);
-    let docker = &read("manifest.json")[0];
-    assert_eq!(
-        (&docker["Layers"][0], &docker["Config"]),
-        (&layer.clone().into(), &blob(&manifest["config"]).into())
-    );
-    let list = Command::new("tar").arg("-tvzf").arg(dir.path().join(layer)).output();
-    let list = String::from_utf8(list.expect("there is tar").stdout).expect("UTF-8");
-    let line = |path: &str| list.lines().find(|line| line.ends_with(path)).expect("it is there");
-    assert!(line(" usr/bin/rustbalance").starts_with("-rwxr-xr-x 0/0"), "{list}");
-    assert!(line(" data/").starts_with("drwx------ 65532/65532"), "{list}");
 }

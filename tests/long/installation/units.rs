@@ -63,3 +63,14 @@ fn the_template_is_the_same_unit_with_names_of_its_own() {
         .map(|name| settings(&format!("packaging/systemd/{name}")));
     assert_eq!(template, one);
 }
+
+/// OpenSSL says nothing if it cannot find `openssl.cnf`, and then may send another ClientHello than
+/// the machine's tor. `ProtectSystem=` leaves the file readable; these settings could hide it.
+#[test]
+fn the_unit_hides_no_configuration_of_openssl() {
+    let unit = file("packaging/systemd/rustbalance.service");
+    for hiding in ["Inaccessible", "TemporaryFileSystem=", "Bind", "Root", "NoExecPaths="] {
+        assert!(!unit.contains(&format!("\n{hiding}")), "{hiding}");
+    }
+    assert!(!unit.contains("OPENSSL_"));
+}

@@ -98,7 +98,9 @@ impl Image {
 
     /// Write a file that the engine mounts.
     pub(crate) fn write(&self, path: &str, text: &str) {
-        std::fs::write(self.dir.path().join("root").join(path), text).expect("it is writable");
+        let path = self.dir.path().join("root").join(path);
+        std::fs::create_dir_all(path.parent().expect("it is in the root")).expect("it is writable");
+        std::fs::write(path, text).expect("it is writable");
     }
 
     /// A new volume, whose root has this owner and mode and group 65532.
@@ -111,7 +113,7 @@ impl Image {
     }
 
     /// The command that runs the image's binary.
-    fn command(&self, arguments: &[&str]) -> Command {
+    pub(crate) fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new("unshare");
         command
             .args(["--mount", "--pid", "--fork", "--kill-child", "--propagation", "private"])

@@ -123,7 +123,6 @@ fn a_package_upgrades_the_running_package_of_an_earlier_release_under_clients() 
     let guest = &mut installed(&lab, &["rustbalance"], Some(earlier.as_ref()));
     guest.does("systemctl start rustbalance");
     let before = status(guest, "rustbalance");
-    assert_ne!(before["version"], env!("CARGO_PKG_VERSION"));
     let onion = before["services"][0]["onion"].as_str().expect("a service has an address");
     let open = |client: &Client| client.stream(onion, 80, &fresh_user()).expect("the unit serves");
 
@@ -136,6 +135,9 @@ fn a_package_upgrades_the_running_package_of_an_earlier_release_under_clients() 
     let output = under_requests(guest, &client, onion, &format!("{INSTALL} && sleep 20"));
     assert!(output.contains("rustbalance.service: upgraded"));
     assert_eq!(status(guest, "rustbalance")["version"], env!("CARGO_PKG_VERSION"));
+    let new = property(guest, "rustbalance", "MainPID");
+    assert_ne!(before["pid"].to_string(), new);
+    guest.does(&format!("cmp /proc/{new}/exe /usr/bin/rustbalance; grep libssl /proc/{new}/maps"));
     guest.does("rustbalance check && rustbalance reload");
     let later = lab.client("after").expect("a client starts");
     stop_drains(guest, vec![of_old_process, open(&later)]);
