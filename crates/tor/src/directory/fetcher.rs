@@ -110,7 +110,11 @@ impl Fetcher {
         }
         let cached = self.cache.microdescs(&self.missing_microdescs());
         self.add_microdescs(cached);
-        self.next = self.next.take().and_then(|next| self.try_to_use(next, has_guards));
+        // A guard can publish a microdescriptor that arti cannot parse, so the wait for one ends.
+        let is_overdue =
+            self.has_tried_microdescs() && self.directory.netdir(Timeliness::Strict).is_err();
+        let may_use = |netdir: &NetDir| is_overdue || has_guards(netdir);
+        self.next = self.next.take().and_then(|next| self.try_to_use(next, may_use));
         let in_use = self.directory.current();
         let relays = in_use.as_ref().map_or(0, |netdir| netdir.all_relays().count());
         if let Some(mut absent) = self.cache.save(&self.authorities, relays, now.instant) {
@@ -213,6 +217,8 @@ impl Fetcher {
         if !retries.note_failure(within, schedules.retry_bootstrap(), pause_max, now.instant) {
             return RoundEnd::Stay;
         }
+        // A slow line may carry a diff, and no whole consensus.
+        self.needs_whole_consensus &= round != FetchStep::Consensus;
         match self.claimed.take_if(|_| round == FetchStep::Certificates) {
             Some(_) => RoundEnd::Refuse(FalseAnswer::UnknownKeys),
             None => RoundEnd::Leave,
@@ -241,10 +247,13 @@ impl Fetcher {
     fn microdesc_step(&self) -> Option<FetchStep> {
         let missing = self.wanted_count();
         let listed = self.next.as_ref().map_or(missing, |next| next.file.listed.len());
-        let has_given_up = self.microdesc_retries.failed_series >= limits::MICRODESC_SERIES_MAX
-            && self.next.is_none()
-            && self.directory.is_complete();
+        let has_given_up =
+            self.has_tried_microdescs() && self.next.is_none() && self.directory.is_complete();
         (missing > 0 && !has_given_up).then_some(FetchStep::Microdescs { missing, listed })
+    }
+
+    fn has_tried_microdescs(&self) -> bool {
+        self.microdesc_retries.failed_series >= limits::MICRODESC_SERIES_MAX
     }
 
     fn is_consensus_due(&self, now: SystemTime) -> bool {
@@ -314,14 +323,14 @@ impl Fetcher {
     fn try_to_use(
         &mut self,
         next: NextDirectory,
-        has_guards: impl Fn(&NetDir) -> bool,
+        may_use: impl Fn(&NetDir) -> bool,
     ) -> Option<NextDirectory> {
         let sufficient = match next.netdir {
             GrowingNetDir::Partial(partial) => partial.unwrap_if_sufficient(),
             GrowingNetDir::Sufficient(netdir) => Ok(netdir),
         };
         let netdir = match sufficient {
-            Ok(netdir) if has_guards(&netdir) => {
+            Ok(netdir) if may_use(&netdir) => {
                 let source = if next.file.cached_as.is_some() { "disk" } else { "network" };
                 tracing::debug!("a consensus from the {source} is in use");
                 self.directory.replace(netdir, &next.params);

@@ -264,6 +264,40 @@ fn only_a_few_microdescriptors_are_ever_given_up() {
 }
 
 #[test]
+fn a_guard_without_a_microdescriptor_holds_a_consensus_back_only_for_nine_requests() {
+    let mut world = World::new();
+    world.catch_up();
+    world.publish();
+    world.published[1].microdescs.pop();
+    world.has_guards = false;
+    let mut asked = 0;
+    while world.directory.current().is_some_and(|netdir| netdir.all_relays().count() == 20) {
+        assert!(asked < 20, "the old consensus stays in use");
+        world.round(|world, request| {
+            asked += usize::from(matches!(request, DirRequest::Microdescs(_)));
+            world.honest(request).into_bytes()
+        });
+    }
+    assert_eq!(asked, 9);
+}
+
+#[test]
+fn a_diff_is_asked_for_again_if_no_whole_consensus_arrives() {
+    let mut world = World::new();
+    world.catch_up();
+    world.publish();
+    world.round(|world, request| world.honest(request).replace("2,$d", "3,$d").into_bytes());
+    let mut asks_for_diff = Vec::new();
+    for _ in 0..3 {
+        world.round(|_, request| {
+            asks_for_diff.push(matches!(request, DirRequest::Consensus { base: Some(_), .. }));
+            Vec::new()
+        });
+    }
+    assert_eq!(asks_for_diff, [false, false, true]);
+}
+
+#[test]
 fn missing_microdescriptors_do_not_delay_the_next_consensus() {
     let mut world = World::new();
     for _ in 0..2 {

@@ -37,6 +37,8 @@ pub(super) struct World {
     /// Jumps over each pause.
     instant: Instant,
     pub(super) owns_cache: bool,
+    /// Whether a new directory has the microdescriptors of the primary guards.
+    pub(super) has_guards: bool,
 }
 
 impl World {
@@ -54,7 +56,16 @@ impl World {
         let directory = Arc::new(Directory::new(config.clone(), Arc::default()));
         let fetcher = Fetcher::new(Arc::clone(&directory));
         let (published, instant) = (vec![first], clock::now());
-        World { place, config, directory, fetcher, published, instant, owns_cache: true }
+        World {
+            place,
+            config,
+            directory,
+            fetcher,
+            published,
+            instant,
+            owns_cache: true,
+            has_guards: true,
+        }
     }
 
     /// Begins another process on the same cache.
@@ -76,7 +87,7 @@ impl World {
     pub(super) fn refresh(&mut self) -> FetchTime {
         self.instant += HOUR;
         let now = FetchTime { wall: clock::wall(), instant: self.instant };
-        self.fetcher.refresh(self.owns_cache, |_| true, now);
+        self.fetcher.refresh(self.owns_cache, |_| self.has_guards, now);
         now
     }
 
