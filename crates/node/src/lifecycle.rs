@@ -81,8 +81,9 @@ impl Lifecycle {
         let mut output = None;
         self.machine.send_modify(|machine| {
             output = Some(event(machine));
-            if machine.command() == RunCommand::Stop || machine.drain_step() == DrainStep::Finished
-            {
+            let has_drained =
+                matches!(machine.drain_step(), DrainStep::Flush | DrainStep::Finished);
+            if has_drained || machine.command() == RunCommand::Stop {
                 self.group.stop_sending();
             }
             send_if_changed(&self.command, machine.command());
