@@ -258,10 +258,12 @@ impl FetchStep {
 impl fmt::Display for FetchStep {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            FetchStep::Consensus => formatter.write_str("fetching a consensus"),
-            FetchStep::Certificates => formatter.write_str("fetching the authorities' keys"),
+            FetchStep::Consensus => formatter.write_str("fetching the directory's consensus"),
+            FetchStep::Certificates => {
+                formatter.write_str("fetching the directory authorities' keys")
+            }
             FetchStep::Microdescs { missing, listed } => {
-                write!(formatter, "fetching {missing} of {listed} microdescriptors")
+                write!(formatter, "fetching {missing} of the directory's {listed} microdescriptors")
             }
         }
     }

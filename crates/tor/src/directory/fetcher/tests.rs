@@ -268,11 +268,13 @@ fn a_guard_without_a_microdescriptor_holds_a_consensus_back_only_for_nine_reques
     let mut world = World::new();
     world.catch_up();
     world.publish();
-    world.published[1].microdescs.pop();
+    let [old, new] = &mut world.published[..] else { panic!("there are two") };
+    let guard = new.microdescs.iter().position(|text| !old.microdescs.contains(text));
+    new.microdescs.remove(guard.expect("two relays are new"));
     world.has_guards = false;
-    let mut asked = 0;
+    let (mut asked, mut rounds) = (0, 0..20);
     while world.directory.current().is_some_and(|netdir| netdir.all_relays().count() == 20) {
-        assert!(asked < 20, "the old consensus stays in use");
+        assert!(rounds.next().is_some(), "the old consensus stays in use after {asked} requests");
         world.round(|world, request| {
             asked += usize::from(matches!(request, DirRequest::Microdescs(_)));
             world.honest(request).into_bytes()
