@@ -114,8 +114,8 @@ fn a_consensus_needs_valid_signatures_of_most_authorities() {
     world.publish();
     let consensus = world.newest().consensus.clone();
     let parts = Vec::from_iter(consensus.split(SIGNATURE));
-    let strangers = [7, 8].map(Authority::new);
-    let strangers = Documents::signed_by(&strangers, 22, clock::wall(), PROTOCOLS).consensus;
+    let others = [7, 8].map(Authority::new);
+    let by_others = Documents::signed_by(&others, 22, clock::wall(), PROTOCOLS).consensus;
     let (before, after) = consensus.split_once("valid-until ").expect("it has the line");
     for forged in [
         format!("{before}valid-until 9999-12-31{}", &after[10..]),
@@ -123,7 +123,7 @@ fn a_consensus_needs_valid_signatures_of_most_authorities() {
         format!("opt {consensus}"),
         parts[..2].join(SIGNATURE),
         [parts[0], parts[1], parts[1], parts[1]].join(SIGNATURE),
-        strangers,
+        by_others,
         // As large as an answer may be. arti's parser would keep a record of each line.
         format!("{before}{}{after}", "a\n".repeat(8_000_000)),
     ] {
