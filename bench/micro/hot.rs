@@ -1,5 +1,5 @@
 //! What is hot, by itself: queues between cores, tasks, descriptors, and the bytes between a client
-//! and a backend. `cargo bench --bench hot`.
+//! and a backend. `cargo bench -p rustbalance-micro --bench hot`.
 
 use std::io;
 use std::pin::Pin;

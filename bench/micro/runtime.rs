@@ -1,5 +1,5 @@
 //! Our runtime on its two drivers beside tokio's `current_thread` and monoio, in one run:
-//! `cargo bench --bench runtime`.
+//! `cargo bench -p rustbalance-micro --bench runtime`.
 //!
 //! Each benchmark does the same work with the same sockets. What is called CPU is the time of the
 //! thread, the kernel's part included, so that waiting costs nothing and spinning does.

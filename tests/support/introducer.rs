@@ -1,97 +1,106 @@
-//! Sends the introductions of `bench/introducer` to a service of the lab. A C tor client fetches
-//! the service's descriptor.
+//! Runs `bench/introducer` against a service of the lab. A C tor client fetches the descriptor.
 
-use std::sync::Arc;
+use std::net::SocketAddr;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
-pub use rustbalance_introducer::Meeting;
-use rustbalance_introducer::{FetchDescriptor, IntroductionPlan, Introductions, Targets};
-use rustbalance_lab::{Client, Lab, wait_until};
-use tor_netdoc::doc::hsdesc::IntroPointDesc;
+use kit::{Client, Lab, Place, Program, Visitors, eventually};
+
+/// Between two fetches of the descriptor. The lab's clients ask an HSDir once in 5 s.
+const FETCH_INTERVAL: Duration = Duration::from_secs(3);
+
+/// The kinds of introductions, which `bench/introducer` describes.
+#[derive(Clone, Copy, Debug)]
+pub enum Meeting {
+    /// A circuit without a stream.
+    Silent,
+    /// A rendezvous point that never answers.
+    Nowhere,
+    /// As `Nowhere`, at a listener of the caller's.
+    At(SocketAddr),
+    /// As `Nowhere`, always with the same solution of the puzzle.
+    Replayed,
+    /// As `Nowhere`, each with a new solution.
+    Paying,
+    /// As `Nowhere`, always the same message.
+    Repeated,
+    /// They cannot be decrypted, and all go to one point.
+    Nonsense,
+}
 
 /// Introductions that go on until this is dropped, and with it the circuits.
 pub struct Introducer {
-    introductions: Introductions,
-    /// The files of their Tor stack; dropped after it.
-    _files: tempfile::TempDir,
+    program: Program,
+    /// Fetches the latest descriptor.
+    following: Option<Visitors>,
+    place: Place,
 }
 
 impl Introducer {
-    /// Introduce oneself again and again, each of six senders no more often than once in `pace`.
-    pub fn start(
-        lab: &Lab,
-        client: &Client,
-        onion: &str,
-        meeting: Meeting,
-        pace: Duration,
-    ) -> Introducer {
-        Introducer::begin(lab, client, onion, (meeting, Targets::First), pace)
+    /// Starts six senders, each of which introduces itself no more often than once in `pace`.
+    pub fn start(lab: &Lab, client: &Client, onion: &str, kind: Meeting, pace: Duration) -> Self {
+        Introducer::begin(Place::new(), lab, client, onion, kind, pace)
     }
 
     /// As [`Introducer::start`], always at the points of the latest descriptor.
-    pub fn following(
-        lab: &Lab,
-        client: &Client,
-        onion: &str,
-        meeting: Meeting,
-        pace: Duration,
-    ) -> Introducer {
-        Introducer::begin(
-            lab,
-            client,
-            onion,
-            (meeting, Targets::Latest(fetcher(client, onion))),
-            pace,
-        )
+    pub fn following(lab: &Lab, tor: &Client, onion: &str, kind: Meeting, pace: Duration) -> Self {
+        let mut introducer = Introducer::start(lab, tor, onion, kind, pace);
+        let (tor, onion, place) = (tor.clone(), onion.to_owned(), introducer.place.clone());
+        introducer.following = Some(Visitors::in_a_row(move || {
+            kit::pause(FETCH_INTERVAL);
+            fetch(&tor, &onion, &place)
+        }));
+        introducer
     }
 
-    /// As [`Introducer::start`], at the first of these points, which the descriptor need not name.
-    /// The introductions make no sense.
-    pub fn at(
-        lab: &Lab,
-        client: &Client,
-        onion: &str,
-        points: Vec<IntroPointDesc>,
-        pace: Duration,
-    ) -> Introducer {
-        Introducer::begin(lab, client, onion, (Meeting::Nonsense, Targets::Known(points)), pace)
+    /// Sends nonsense to the first of these points, which the descriptor need not name. They are
+    /// lines in the form in which nodes tell each other of points.
+    pub fn at(lab: &Lab, client: &Client, onion: &str, points: &str, pace: Duration) -> Self {
+        let place = Place::new();
+        place.write("points", points);
+        Introducer::begin(place, lab, client, onion, Meeting::Nonsense, pace)
     }
 
-    /// See [`Introducer::start`].
+    /// Returns the number of introductions so far.
+    pub fn sent(&self) -> usize {
+        let answers = self.program.out().lines().count();
+        self.program.type_line("");
+        eventually("the introducer answers", 60, || {
+            assert!(self.program.ended().is_none(), "{}", self.program.err());
+            self.program.out().lines().nth(answers)?.parse().ok()
+        })
+    }
+
+    /// Returns why the last failed introduction failed.
+    pub fn failure(&self) -> String {
+        self.sent();
+        self.program.err().lines().last().unwrap_or_default().to_owned()
+    }
+
     fn begin(
+        place: Place,
         lab: &Lab,
         client: &Client,
         onion: &str,
-        (meeting, targets): (Meeting, Targets),
+        kind: Meeting,
         pace: Duration,
     ) -> Introducer {
         // One HSFETCH can end without a descriptor.
-        let descriptor = wait_until("the descriptor", 180, &*fetcher(client, onion));
-        let files = tempfile::tempdir().expect("a temporary directory can be made");
-        let introductions = Introductions::start(IntroductionPlan {
-            tables: lab.arti_toml(),
-            dir: files.path().to_owned(),
-            onion: onion.to_owned(),
-            descriptor: descriptor.expect("the service is published"),
-            meeting,
-            targets,
-            pace,
+        eventually("the descriptor", 180, || fetch(client, onion, &place).ok());
+        place.write("arti.toml", lab.arti_toml());
+        let mut command = Command::new(kit::built("introducer"));
+        command.args([&place.name(""), onion, &pace.as_millis().to_string()]).args(match kind {
+            Meeting::Nowhere => None,
+            Meeting::At(address) => Some(address.to_string()),
+            Meeting::Nonsense => Some("--invalid".to_owned()),
+            other => Some(format!("--{other:?}").to_lowercase()),
         });
-        Introducer { introductions, _files: files }
-    }
-
-    /// Introductions so far.
-    pub fn sent(&self) -> usize {
-        self.introductions.sent()
-    }
-
-    /// Why the last failed introduction failed.
-    pub fn failure(&self) -> String {
-        self.introductions.failure()
+        let program = Program::start(command.stdin(Stdio::piped()));
+        Introducer { program, following: None, place }
     }
 }
 
-fn fetcher(client: &Client, onion: &str) -> FetchDescriptor {
-    let (client, onion) = (client.clone(), onion.to_owned());
-    Arc::new(move || Some(client.control().ok()?.fetch_descriptor(&onion).ok()? + "\n"))
+fn fetch(client: &Client, onion: &str, place: &Place) -> anyhow::Result<()> {
+    let descriptor = client.control()?.fetch_descriptor(onion)? + "\n";
+    Ok(std::fs::rename(place.write("next", descriptor), place.path("descriptor"))?)
 }

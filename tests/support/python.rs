@@ -16,7 +16,7 @@ pub fn programs(name: &str, packages: &[&str]) -> Option<PathBuf> {
 
 /// See [`programs`]; or why there are none.
 fn install(name: &str, packages: &[&str]) -> Result<PathBuf, String> {
-    let place = crate::scratch().join(name);
+    let place = kit::scratch().join(name);
     let done = place.join(packages.join("+"));
     if !done.exists() {
         let run = |program: &Path, arguments: &[&str]| {

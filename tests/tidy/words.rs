@@ -29,7 +29,7 @@ const MAY_PRINT: &[&str] = &["crates/cli/", "src/main.rs", "crates/types/src/tes
 /// Files that may sleep in a test: the helpers that wait on a condition, and the released
 /// examples, which are only compiled.
 const MAY_POLL: &[&str] =
-    &["tests/support/", "tests/support.rs", "tests/no_network/released/examples/"];
+    &["tests/kit/", "tests/library/released/examples/"];
 
 const BANS: &[Ban] = &[
     ban("#[ignore", EVERYWHERE, &[], "call a slow test's file tests/long/NAME.rs: it runs then"),
@@ -205,7 +205,7 @@ mod tests {
     fn a_word_in_a_comment_a_literal_or_an_allowed_file_is_no_finding() {
         assert_eq!(findings("src/a.rs", "// println!\nlet a = \"println!(1)\";"), 0);
         assert_eq!(findings("crates/cli/src/run.rs", "println!(\"ready\");"), 0);
-        assert_eq!(findings("tests/support/wait.rs", "std::thread::sleep(step);"), 0);
+        assert_eq!(findings("tests/kit/wait.rs", "std::thread::sleep(step);"), 0);
         assert_eq!(findings("bench/lab/src/wait.rs", "std::thread::sleep(step);"), 0);
         assert_eq!(findings("src/a.rs", "my_println!();"), 0);
     }

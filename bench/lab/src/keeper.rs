@@ -64,7 +64,7 @@ pub(crate) struct Keeper {
 
 impl Keeper {
     /// Start one for `dir`, which is removed at the end.
-    pub(crate) fn start(dir: &Path, _remove: bool) -> Result<Keeper> {
+    pub(crate) fn start(dir: &Path) -> Result<Keeper> {
         let shell = Command::new("/bin/sh")
             .args(["-c", SCRIPT, "rustbalance-lab-keeper"])
             .arg(dir)

@@ -20,21 +20,22 @@ pub mod client;
 mod client_check;
 pub mod control;
 pub mod directory;
+pub mod disk;
 mod far;
 mod first_consensus;
 mod keeper;
 pub mod limited;
-mod log;
 pub mod measure;
 pub mod namespaces;
 mod network;
+mod nginx;
 mod node;
-pub mod open_loop;
 mod parameters;
 mod path;
 pub mod pattern;
 pub mod peers;
 mod ports;
+mod program;
 pub mod quota;
 pub mod rough;
 pub mod service;
@@ -57,16 +58,26 @@ pub use self::client::{Client, Response};
 pub use self::client_check::ClientCheck;
 pub use self::far::Far;
 use self::keeper::Keeper;
-pub use self::log::Log;
 use self::namespaces::Namespaces;
 pub use self::network::Relay;
+pub use self::nginx::{Nginx, NginxConfig};
 pub use self::parameters::consensus_params;
 pub use self::path::{Latency, NetworkPath};
-pub use self::peers::{Frontend, Haproxy, Nginx, OnionBalance};
+pub use self::peers::{Frontend, Haproxy, OnionBalance};
 pub use self::ports::free_port;
+pub use self::program::{Answer, Program, send_signal};
 pub use self::service::{OnionService, OnionServiceSpec};
 pub use self::testing::{replay_corpus, repository, skipped, skipped_in_part};
 pub use self::wait::{Progress, require, wait_until};
+
+/// `[arti]` tables with which nothing leaves this machine, and nothing is found on it.
+pub const NO_NETWORK: &str = "\
+[arti.tor_network]
+fallback_caches = [ { rsa_identity = \"23061d3f4c1a7b8f23061d3f4c1a7b8f23061d3f\", \
+ed_identity = \"iwpE9XjMO1n2S8Uz9sQm2nsbGgSN0SCQWzRQ8fWl3W8\", orports = [\"127.0.0.1:1\"] } ]
+[arti.tor_network.authorities]
+v3idents = [\"23061d3f4c1a7b8f23061d3f4c1a7b8f23061d3f\"]
+";
 
 /// How many relays a lab has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -168,7 +179,7 @@ impl Lab {
         std::fs::create_dir_all(&dir).with_context(|| format!("cannot make {}", dir.display()))?;
         // Tor insists on directories that other users cannot read.
         set_private(&dir)?;
-        let keeper = Keeper::start(&dir, true)?;
+        let keeper = Keeper::start(&dir)?;
         let namespaces = if options.netns { Some(Namespaces::create(&keeper)?) } else { None };
         let record = network::bring_up(&dir, &keeper, &options, namespaces)?;
         let text = serde_json::to_vec_pretty(&record)?;
@@ -197,7 +208,7 @@ impl Lab {
     /// A handle with a directory of its own below `dir`, and a keeper of its own.
     fn below(dir: &Path, record: Record) -> Result<Lab> {
         let own = tempfile::Builder::new().prefix("user-").tempdir_in(dir)?.keep();
-        let keeper = Keeper::start(&own, true)?;
+        let keeper = Keeper::start(&own)?;
         Ok(Lab { dir: own, record, keeper, counter: AtomicU32::new(0), quiet: true, far: None })
     }
 
@@ -360,6 +371,13 @@ fn read_record(dir: &Path) -> Result<(PathBuf, Record)> {
         bail!("the lab in {} is dead; remove the directory", dir.display());
     }
     Ok((dir, record))
+}
+
+/// Returns a temporary directory in `parent` that only its owner can use.
+pub fn private_dir_in(parent: &Path) -> tempfile::TempDir {
+    let dir = tempfile::tempdir_in(parent).expect("a temporary directory can be made");
+    set_private(dir.path()).expect("the directory is ours");
+    dir
 }
 
 /// Make a directory readable for its owner alone.

@@ -48,7 +48,7 @@ impl LimitedNetwork {
         progress.tell("making keys");
         let dir = tempfile::Builder::new().prefix("rustbalance-lab-").tempdir()?.keep();
         crate::set_private(&dir)?;
-        let keeper = Keeper::start(&dir, true)?;
+        let keeper = Keeper::start(&dir)?;
         let relays = configure(&dir, bandwidths_kb, median_kb)?;
         let spawn = |at: usize| node::start(&keeper, Command::new("tor"), &relays[at].dir);
         first_consensus::start(&relays, &mut progress, spawn)?;

@@ -1,6 +1,5 @@
-//! The programs that RustBalance works with or replaces: nginx, HAProxy, OnionBalance.
+//! The programs that RustBalance works with or replaces: HAProxy and OnionBalance.
 
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
@@ -29,19 +28,6 @@ ring = inspect.getsource(hashring.get_responsible_hsdirs)
 exec(ring.replace('my_onionbalance.is_testnet', 'True'), vars(hashring))
 from onionbalance.common import argparser
 manager.main(argparser.get_common_argparser().parse_args())";
-
-/// A running nginx.
-#[derive(Debug)]
-pub struct Nginx {
-    /// Where it listens.
-    pub address: SocketAddr,
-    /// Its unix socket, which serves the same.
-    pub socket: PathBuf,
-    /// Has a line for each request below `/logged/`.
-    pub access_log: PathBuf,
-    /// Its process.
-    pub pid: u32,
-}
 
 /// A running HAProxy.
 #[derive(Debug)]
@@ -90,43 +76,6 @@ pub struct OnionBalance {
 }
 
 impl Lab {
-    /// Start an nginx that serves the files below `root`, on a free port and on a unix socket.
-    ///
-    /// # Errors
-    /// When it does not start.
-    pub fn nginx(&self, root: &Path) -> Result<Nginx> {
-        require(&["nginx"])?;
-        let root = std::fs::canonicalize(root)
-            .with_context(|| format!("cannot serve {}", root.display()))?;
-        let dir = self.new_directory("nginx")?;
-        let address = SocketAddr::from(([127, 0, 0, 1], free_port()?));
-        let socket = dir.join("nginx.sock");
-        let text = format!(
-            "daemon off;\nmaster_process off;\nworker_processes 1;\nuser root;\n\
-             pid {dir}/nginx.pid;\nerror_log {dir}/error.log warn;\n\
-             events {{ worker_connections 4096; }}\n\
-             http {{\n  access_log off;\n  sendfile on;\n  client_max_body_size 0;\n\
-             client_body_temp_path {dir}/body;\n  proxy_temp_path {dir}/proxy;\n\
-             fastcgi_temp_path {dir}/fastcgi;\n  uwsgi_temp_path {dir}/uwsgi;\n\
-             scgi_temp_path {dir}/scgi;\n\
-             server {{\n    listen {address};\n    listen unix:{socket};\n    root {root};\n\
-             location /logged/ {{ access_log {dir}/access.log; }}\n\
-             }}\n}}\n",
-            dir = dir.display(),
-            socket = socket.display(),
-            root = root.display(),
-        );
-        let path = dir.join("nginx.conf");
-        std::fs::write(&path, text)?;
-        let mut command = self.command("nginx");
-        command.arg("-e").arg(dir.join("error.log")).arg("-c").arg(&path);
-        let child = self.keeper().spawn(command.stdout(Stdio::null()).stderr(Stdio::null()))?;
-        let log = dir.join("error.log");
-        wait_until("nginx listens", 15, || socket.exists().then_some(()))
-            .with_context(|| last_lines(&log, 5))?;
-        Ok(Nginx { address, socket, access_log: dir.join("access.log"), pid: child.id() })
-    }
-
     /// Start a HAProxy with this configuration.
     ///
     /// # Errors

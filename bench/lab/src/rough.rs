@@ -32,12 +32,11 @@ use self::roles::Role;
 use self::router::Router;
 use crate::assignment::fingerprints;
 use crate::far::lock;
-use crate::open_loop::Request;
 use crate::{Client, Lab};
 
 /// A client that is not served within this time is lost.
 pub const PATIENCE: Duration = Duration::from_secs(30);
-/// A delay for [`RoughRelay::slow`] that [`is_slow`] tells from the distance between relays.
+/// A delay for [`RoughRelay::slow`] that stands out from the distance between relays.
 pub const SLOW: Duration = Duration::from_millis(500);
 /// A delay for [`RoughRelay::delay_creates`]. C tor queues handshakes for up to 1.75 s.
 pub const FLOODED: Duration = Duration::from_millis(1500);
@@ -173,10 +172,4 @@ impl Rough {
         let count = self.relays[first..].iter().take_while(|relay| relay.role == role).count();
         &self.relays[first..first + count]
     }
-}
-
-/// Returns whether a request's circuit was as slow as one through a relay that is slowed by
-/// [`SLOW`]. A round trip enters and leaves that relay twice.
-pub fn is_slow(request: &Request) -> bool {
-    request.round_trip.is_some_and(|time| time >= 4 * SLOW)
 }

@@ -39,7 +39,7 @@ impl Rough {
         progress.tell("making keys");
         let dir = tempfile::Builder::new().prefix("rustbalance-lab-").tempdir()?.keep();
         crate::set_private(&dir)?;
-        let keeper = Keeper::start(&dir, true)?;
+        let keeper = Keeper::start(&dir)?;
         let router = Router::start()?;
         let relays = configure(&dir, &keeper, &router, options)?;
         let plain: Vec<Relay> = relays.iter().map(|relay| relay.relay.clone()).collect();

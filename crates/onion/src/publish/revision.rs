@@ -221,7 +221,7 @@ impl Revisions {
 
 #[cfg(test)]
 mod tests {
-    use support::disk::SmallDisk;
+    use rustbalance_lab::disk::SmallDisk;
     use tor_hscrypto::ope::AesOpeKey;
     use tor_hscrypto::pk::HsBlindId;
 

@@ -66,12 +66,12 @@ fn what_the_key_did_not_sign_is_nobodys_descriptor() {
 /// The outer layer is all that an HSDir can change without the blinded key.
 #[test]
 fn no_change_by_an_hsdir_panics_or_alters_what_is_read() {
-    let seed = support::lies::seed();
+    let seed = test_directory::lies::seed();
     let mut rng = StdRng::seed_from_u64(seed);
     let keys = keys();
     let text = document(&keys, 7);
     for _ in 0..3000 {
-        let lie = support::lies::mutate(&text, 50_000, &mut rng);
+        let lie = test_directory::lies::mutate(&text, 50_000, &mut rng);
         let lie = String::from_utf8_lossy(&lie);
         if let Held::Descriptor(held) = read(&lie, &keys.read_keys(), clock::wall()) {
             let read = (held.revision, held.points.len(), held.digest);

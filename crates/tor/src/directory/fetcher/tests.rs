@@ -9,8 +9,8 @@ use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use rustbalance_link::CoreRuntime;
 use rustbalance_types::clock;
-use support::directory::{Authority, Directory as Documents, PROTOCOLS, database, folder_of_2019};
-use support::lies::{mutate, seed};
+use test_directory::{Authority, Directory as Documents, PROTOCOLS, database, folder_of_2019};
+use test_directory::lies::{mutate, seed};
 use tor_netdir::MdReceiver as _;
 
 use self::world::{AUTHORITIES, HOUR, World, diff};
@@ -320,7 +320,7 @@ fn a_microdescriptor_stays_while_it_is_listed_and_for_a_week_afterwards() {
     let rows = "UPDATE Microdescs SET last_listed = '2020-01-01';
         INSERT INTO Microdescs VALUES ('just dropped', '9999-01-01', ''),
             ('six days', datetime('now', '-6 days'), ''), ('old', datetime('now', '-8 days'), '')";
-    database(&world.place.path("")).execute_batch(rows).expect("these are arti's tables");
+    database(world.place.path()).execute_batch(rows).expect("these are arti's tables");
     world.publish();
     world.catch_up();
     let with = |date| world.stored(&format!("SELECT sha256_digest FROM Microdescs WHERE {date}"));

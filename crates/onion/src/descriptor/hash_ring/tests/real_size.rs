@@ -7,10 +7,10 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use rustbalance_link::CoreRuntime;
 use rustbalance_runtime::{self as runtime, Driver};
-use rustbalance_tor::{GuardPlan, TorStack};
+use rustbalance_tor::{ArtiSettings, GuardPlan, TorStack};
 use rustbalance_types::clock;
 use serde_json::Value;
-use support::directory::{Directory, PROTOCOLS, add_to_cache, folder_of_2019};
+use test_directory::{Directory, PROTOCOLS, add_to_cache, folder_of_2019};
 use tor_dirmgr::DirMgr;
 use tor_hscrypto::pk::{HsBlindId, HsId, HsIdKey};
 use tor_linkspec::HasRelayIds;
@@ -63,9 +63,11 @@ fn the_ring_of_2019_is_whole_after_a_cold_start() {
 fn the_ring_of_2019_is_whole_after_a_warm_start() {
     let Some(folder) = folder_of_2019() else { return };
     let directory = Directory::read(&folder);
-    let place = support::program::Place::new();
+    let place = rustbalance_lab::private_dir_in(&std::env::temp_dir());
     let tolerant = "[arti.directory_tolerance]\npost_valid_tolerance = \"100 years\"\n";
-    let settings = directory.cache(&place.path("state"), &directory.microdescs, tolerant);
+    directory.cache(place.path(), &directory.microdescs);
+    let settings = ArtiSettings::check(&directory.arti_table(tolerant), place.path(), None);
+    let settings = settings.expect("arti takes them");
     let config = settings.config().dir_mgr_config().expect("it is complete");
     let netdir = DirMgr::load_once(CoreRuntime, config).expect("the cache has a directory");
     assert!(is_as_expected(&netdir, &folder));
@@ -93,9 +95,11 @@ fn microdescriptors_that_reach_the_cache_of_a_running_stack_enter_the_ring() {
         }
         differing
     };
-    let place = support::program::Place::new();
+    let place = rustbalance_lab::private_dir_in(&std::env::temp_dir());
     let (early, late) = directory.microdescs.split_at(9_000);
-    let settings = directory.cache(&place.path("state"), early, "");
+    directory.cache(place.path(), early);
+    let settings = ArtiSettings::check(&directory.arti_table(""), place.path(), None);
+    let settings = settings.expect("arti takes them");
     Driver::new().expect("descriptors are left").block_on(async {
         let stack = TorStack::new(&settings, GuardPlan::new(1, 0), None).expect("it is free");
         let provider = stack.directory();
@@ -105,7 +109,7 @@ fn microdescriptors_that_reach_the_cache_of_a_running_stack_enter_the_ring() {
         events.next().await;
         assert_eq!(netdir().n_missing(), late.len());
         assert!(differing(&netdir()) > 0, "some of these HSDirs come late");
-        add_to_cache(&place.path("state"), late);
+        add_to_cache(place.path(), late);
         let told = async { while events.next().await.is_some() && netdir().n_missing() > 0 {} };
         runtime::timeout(Duration::from_secs(120), told).await.expect("they are told of");
         assert_eq!(differing(&netdir()), 0);

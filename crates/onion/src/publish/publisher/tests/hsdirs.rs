@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use support::directory::{Directory, PROTOCOLS};
+use test_directory::{Directory, PROTOCOLS};
 use tor_netdir::MdReceiver as _;
 use tor_netdoc::doc::microdesc::MicrodescAndHash;
 

@@ -7,8 +7,7 @@ use std::time::{Duration, Instant};
 use data_encoding::HEXLOWER;
 use digest::Digest as _;
 use rustbalance_types::clock;
-use support::directory::{Authority, Directory as Documents, PROTOCOLS, database};
-use support::program::Place;
+use test_directory::{Authority, Directory as Documents, PROTOCOLS, database};
 use tor_checkable::SelfSigned as _;
 use tor_dirmgr::DirMgrConfig;
 use tor_llcrypto::d::{Sha3_256, Sha256};
@@ -27,7 +26,7 @@ pub(super) static AUTHORITIES: LazyLock<[Authority; 3]> =
 pub(super) const HOUR: Duration = Duration::from_secs(3600);
 
 pub(super) struct World {
-    pub(super) place: Place,
+    pub(super) place: tempfile::TempDir,
     pub(super) config: DirMgrConfig,
     pub(super) directory: Arc<Directory>,
     pub(super) fetcher: Fetcher,
@@ -48,10 +47,9 @@ impl World {
 
     /// A network that has published `first`. `more_tables` configure the fetcher.
     pub(super) fn of(first: Documents, more_tables: &str) -> World {
-        let place = Place::new();
-        let tables: toml::Table = (first.arti_tables() + more_tables).parse().expect("it is TOML");
-        let tables = tables["arti"].as_table().expect("it is a table");
-        let settings = ArtiSettings::check(tables, &place.path(""), None).expect("they are valid");
+        let place = rustbalance_lab::private_dir_in(&std::env::temp_dir());
+        let tables = first.arti_table(more_tables);
+        let settings = ArtiSettings::check(&tables, place.path(), None).expect("they are valid");
         let config = settings.config().dir_mgr_config().expect("it is complete");
         let directory = Arc::new(Directory::new(config.clone(), Arc::default()));
         let fetcher = Fetcher::new(Arc::clone(&directory));
@@ -151,7 +149,7 @@ impl World {
 
     /// Returns the texts that a query with one column finds in the cache.
     pub(super) fn stored(&self, query: &str) -> Vec<String> {
-        let database = database(&self.place.path(""));
+        let database = database(self.place.path());
         let mut query = database.prepare(query).expect("these are arti's tables");
         let rows = query.query_map([], |row| row.get(0)).expect("it has no parameter");
         rows.map(|row| row.expect("it is text")).collect()

@@ -3,12 +3,15 @@
 //! The relays of a generated one are a closed port of loopback. The real one names real relays: it
 //! is only for code that opens no socket.
 
+pub mod lies;
+
 use std::fmt::Write as _;
 use std::io::Write as _;
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use arti_client::config::TorClientConfigBuilder;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use digest::Digest as _;
@@ -17,8 +20,6 @@ use rand::rngs::StdRng;
 use rustbalance_lab::directory::{
     NEVER, add_to_arti_cache, documents, generate, pem, router_statuses,
 };
-use rustbalance_link::CoreRuntime;
-use rustbalance_tor::ArtiSettings;
 use tor_checkable::{ExternallySigned as _, SelfSigned as _, Timebound as _};
 use tor_dirmgr::DirMgrStore;
 use tor_llcrypto::d::{Sha1, Sha3_256, Sha256};
@@ -27,6 +28,7 @@ use tor_netdir::{MdReceiver as _, PartialNetDir};
 use tor_netdoc::doc::authcert::AuthCert;
 use tor_netdoc::doc::microdesc::MicrodescAndHash;
 use tor_netdoc::doc::netstatus::MdConsensus;
+use tor_rtcompat::PreferredRuntime;
 
 /// The lists of subprotocols for clients in the public network's consensus of 2026-04-18.
 pub const PROTOCOLS: &str = "\
@@ -142,25 +144,26 @@ impl Directory {
         let sources = sources.filter(|line| !line.contains("-legacy "));
         let authorities: Vec<&str> = sources.filter_map(|line| line.split(' ').nth(1)).collect();
         let (fallbacks, _) =
-            crate::program::NO_NETWORK.split_once("v3idents").expect("it has some");
+            rustbalance_lab::NO_NETWORK.split_once("v3idents").expect("it has some");
         format!("{fallbacks}v3idents = {authorities:?}\n")
     }
 
-    /// Make arti's cache below `state_dir`, with the consensus and these microdescriptors; returns
-    /// the settings that read it, with `more_tables`.
-    pub fn cache(
-        &self,
-        state_dir: &Path,
-        microdescs: &[String],
-        more_tables: &str,
-    ) -> ArtiSettings {
+    /// Returns [`Directory::arti_tables`] and `more_tables` as the table `arti`.
+    pub fn arti_table(&self, more_tables: &str) -> toml::Table {
+        let tables: toml::Table = (self.arti_tables() + more_tables).parse().expect("it is TOML");
+        tables["arti"].as_table().expect("it is a table").clone()
+    }
+
+    /// Makes arti's cache below `state_dir`, with the consensus and these microdescriptors.
+    pub fn cache(&self, state_dir: &Path, microdescs: &[String]) {
         let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(state_dir);
         made.expect("the place is writable");
-        let tables: toml::Table = (self.arti_tables() + more_tables).parse().expect("it is TOML");
-        let tables = tables["arti"].as_table().expect("it is a table");
-        let settings = ArtiSettings::check(tables, state_dir, None).expect("arti takes them");
-        let config = settings.config().dir_mgr_config().expect("it is complete");
-        DirMgrStore::new(&config, CoreRuntime, false).expect("arti makes its tables");
+        let [state, cache] = ["arti/state", "arti/cache"].map(|name| state_dir.join(name));
+        let config = TorClientConfigBuilder::from_directories(state, cache).build();
+        let config = config.expect("it is valid").dir_mgr_config().expect("it is complete");
+        let _ = rustbalance_types::tls::provider().install_default();
+        let runtime = PreferredRuntime::create().expect("threads can be had");
+        DirMgrStore::new(&config, runtime, false).expect("arti makes its tables");
         let digest = hex(&Sha3_256::digest(&self.consensus));
         let mut options = std::fs::OpenOptions::new();
         let blob = config.cache_dir.join("dir_blobs/consensus");
@@ -186,7 +189,6 @@ impl Directory {
             done.expect("this is arti's table");
         }
         add_to_cache(state_dir, microdescs);
-        settings
     }
 
     /// Whether arti takes the consensus if it trusts these authorities.

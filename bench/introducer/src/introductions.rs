@@ -1,21 +1,18 @@
 //! A client that asks a service for rendezvous as no honest client does: circuits that never carry
 //! a stream, rendezvous points that do not answer, and requests that make no sense.
-//!
-//! It has a Tor stack of its own, that of the library, on a thread of its own. The caller fetches
-//! the service's descriptor.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
-use std::thread::JoinHandle;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
 use rand::seq::IndexedRandom as _;
 use rustbalance_link::CoreGroup;
 use rustbalance_onion::config::OnionAddress;
+use rustbalance_onion::descriptor::point_text;
 use rustbalance_onion::external::foreign::ForeignKeys;
-use rustbalance_runtime::{self as runtime, CoreId, Driver};
+use rustbalance_runtime::{self as runtime, CoreId};
 use rustbalance_tor::stack::CircuitPool;
 use rustbalance_tor::{ArtiSettings, GuardPlan, TorStack};
 use rustbalance_types::clock;
@@ -40,7 +37,7 @@ use tor_proto::{MetaCellDisposition, MsgHandler};
 
 /// The rendezvous point that an introduction names.
 #[derive(Clone, Copy, Debug)]
-pub enum Meeting {
+pub(crate) enum Meeting {
     /// A rendezvous point with a circuit, over which no stream is begun.
     /// The next introduction waits until the service has come there, so this flood fills the
     /// service's memory and cannot outrun its processor.
@@ -57,91 +54,29 @@ pub enum Meeting {
     Nonsense,
 }
 
-/// The introduction points that are used.
-pub enum Targets {
-    /// Those of the descriptor at the start.
-    First,
-    /// Those of the descriptor that this function has returned last. It may block.
-    Latest(FetchDescriptor),
-    /// These, which the descriptor need not name.
-    Known(Vec<IntroPointDesc>),
-}
-
-/// Returns the service's current descriptor, if it can be had.
-pub type FetchDescriptor = Arc<dyn Fn() -> Option<String> + Send + Sync>;
-
 /// The service to which introductions go, and their kind.
-pub struct IntroductionPlan {
-    /// The `[arti]` tables of the lab.
-    pub tables: String,
-    /// A directory for the Tor stack's files.
+pub(crate) struct IntroductionPlan {
+    /// Has the files that `main.rs` describes, and gets those of the Tor stack.
     pub dir: PathBuf,
     /// The service's address.
     pub onion: String,
-    /// Its descriptor at the start.
-    pub descriptor: String,
     /// The rendezvous point to name.
     pub meeting: Meeting,
-    /// The introduction points to use.
-    pub targets: Targets,
     /// Each of six senders introduces itself no more often than once in this time.
     pub pace: Duration,
 }
 
-/// Introductions that go on until this is dropped, and with it the circuits.
-pub struct Introductions {
-    /// Set at the end.
-    over: Arc<AtomicBool>,
-    /// Introductions that a point has acknowledged; silent ones count once the service has come.
-    sent: Arc<AtomicUsize>,
-    /// Why the last failed introduction failed.
-    failed: Arc<Mutex<String>>,
-    /// The thread that introduces.
-    thread: Option<JoinHandle<()>>,
-}
+/// Introductions that a point has acknowledged; silent ones count once the service has come.
+pub(crate) static SENT: AtomicUsize = AtomicUsize::new(0);
+/// Why the last failed introduction failed.
+pub(crate) static FAILURE: Mutex<String> = Mutex::new(String::new());
 
 /// So many introductions are on their way at a time.
 const AT_ONCE: usize = 6;
-/// Between two fetches of [`Targets::Latest`]. The lab's clients ask an HSDir once in 5 s.
-const FETCH_INTERVAL: Duration = Duration::from_secs(3);
-/// Longest time for one of them.
+/// Between two looks at the descriptor's file.
+const READ_INTERVAL: Duration = Duration::from_millis(250);
+/// Longest time for one introduction.
 const PATIENCE: Duration = Duration::from_secs(30);
-
-impl Introductions {
-    /// Begins to send introductions.
-    pub fn start(plan: IntroductionPlan) -> Introductions {
-        let (over, sent) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
-        let failed = Arc::new(Mutex::new(String::new()));
-        let shared = (Arc::clone(&over), Arc::clone(&sent), Arc::clone(&failed));
-        let thread = std::thread::spawn(move || {
-            Driver::new().expect("a driver can be made").block_on(run(plan, shared));
-        });
-        Introductions { over, sent, failed, thread: Some(thread) }
-    }
-
-    /// Introductions so far.
-    pub fn sent(&self) -> usize {
-        self.sent.load(Ordering::Relaxed)
-    }
-
-    /// Why the last failed introduction failed.
-    pub fn failure(&self) -> String {
-        self.failed.lock().expect("no panic").clone()
-    }
-}
-
-impl Drop for Introductions {
-    fn drop(&mut self) {
-        self.over.store(true, Ordering::Relaxed);
-        let ended = self.thread.take().map(JoinHandle::join);
-        if ended.is_some_and(|ended| ended.is_err()) && !std::thread::panicking() {
-            panic!("the introducer panicked");
-        }
-    }
-}
-
-/// When to end, how many were sent, and what failed last.
-type Shared = (Arc<AtomicBool>, Arc<AtomicUsize>, Arc<Mutex<String>>);
 
 /// What one introduction needs.
 struct Tools {
@@ -161,28 +96,27 @@ struct Tools {
     repeated: OnceLock<Introduce1>,
 }
 
-/// The introducer's thread.
-async fn run(plan: IntroductionPlan, (over, sent, failed): Shared) {
-    let IntroductionPlan { tables, dir, ref onion, ref descriptor, meeting, targets, pace } = plan;
+/// Sends introductions for as long as the process runs.
+pub(crate) async fn run(plan: IntroductionPlan) {
+    let IntroductionPlan { dir, ref onion, meeting, pace } = plan;
+    let file = |name: &str| std::fs::read_to_string(dir.join(name));
+    let tables = file("arti.toml").expect("DIR has arti.toml");
     let tables = format!("{tables}\n[arti.vanguards]\nmode = \"disabled\"\n");
+    let descriptor = &file("descriptor").expect("DIR has a descriptor");
     // The process's TLS provider, as every program with arti in it needs one.
     let _ = rustbalance_types::tls::provider().install_default();
-    let say = |what: &str| what.clone_into(&mut failed.lock().expect("no panic"));
     CoreGroup::new().enter(CoreId::data(0));
-    say("it has no directory yet");
     let tables: toml::Table = tables.parse().expect("the lab writes TOML");
     let arti = tables["arti"].as_table().expect("it is a table");
     let settings = ArtiSettings::check(arti, &dir, None).expect("the tables are arti's");
     let stack = TorStack::new(&settings, GuardPlan::new(1, 0), None).expect("a stack can be made");
     stack.bootstrap().await.expect("the lab has a directory");
     let pool = stack.circuit_pool().expect("the core runs");
-    say("it has a directory");
     let netdir = pool.directory().netdir(Timeliness::Timely).expect("it was bootstrapped");
     let (named, blinded, subcredential) = read(onion, descriptor, &netdir);
-    let points =
-        Mutex::new(if let Targets::Known(known) = &targets { known.clone() } else { named });
+    let known = file("points").map(|text| text.lines().filter_map(point_text::read).collect());
+    let points = Mutex::new(known.unwrap_or(named));
     drop(netdir);
-    say("it has read the descriptor");
     let puzzle = matches!(meeting, Meeting::Replayed(_) | Meeting::Paying(_)).then(|| {
         let read = HsDesc::parse_decrypt_validate(descriptor, &blinded, &subcredential, None);
         let read = read.expect("it was read").dangerously_assume_timely();
@@ -196,36 +130,33 @@ async fn run(plan: IntroductionPlan, (over, sent, failed): Shared) {
         // Introductions that arrive together would share a wake-up of the service.
         runtime::sleep(pace.mul_f64(number as f64 / AT_ONCE as f64)).await;
         let mut kept = Vec::new();
-        while !over.load(Ordering::Relaxed) {
-            let turn = runtime::sleep(pace);
+        loop {
+            let paced = runtime::sleep(pace);
             match runtime::timeout(PATIENCE, introduce(&tools)).await {
                 Ok(Ok(circuit)) => {
                     kept.extend(circuit);
-                    sent.fetch_add(1, Ordering::Relaxed);
+                    SENT.fetch_add(1, Ordering::Relaxed);
                 }
-                Ok(Err(error)) => *failed.lock().expect("no panic") = error,
-                Err(_) => *failed.lock().expect("no panic") = "it took too long".to_owned(),
+                Ok(Err(error)) => *FAILURE.lock().expect("no panic") = error,
+                Err(_) => *FAILURE.lock().expect("no panic") = "it took too long".to_owned(),
             }
-            turn.await;
+            paced.await;
         }
     };
     let following = async {
-        while let Targets::Latest(fetch) = &targets
-            && !over.load(Ordering::Relaxed)
-        {
-            runtime::sleep(FETCH_INTERVAL).await;
-            follow(&tools, Arc::clone(fetch), onion).await;
+        let mut last = descriptor.clone();
+        loop {
+            runtime::sleep(READ_INTERVAL).await;
+            if let Ok(text) = file("descriptor")
+                && text != last
+                && let Ok(netdir) = tools.pool.directory().netdir(Timeliness::Timely)
+            {
+                *tools.points.lock().expect("no panic") = read(onion, &text, &netdir).0;
+                last = text;
+            }
         }
     };
     futures::future::join(futures::future::join_all((0..AT_ONCE).map(worker)), following).await;
-}
-
-/// Take the points of the descriptor that `fetch` returns now, if it gets one.
-async fn follow(tools: &Tools, fetch: FetchDescriptor, onion: &str) -> Option<()> {
-    let descriptor = runtime::blocking::spawn(move || fetch()).await.ok()?.ok()??;
-    let netdir = tools.pool.directory().netdir(Timeliness::Timely).ok()?;
-    *tools.points.lock().expect("no panic") = read(onion, &descriptor, &netdir).0;
-    Some(())
 }
 
 /// The points of a service, its blinded key and subcredential, from the descriptor of a period.

@@ -1,0 +1,194 @@
+//! A program that a test or a benchmark starts: its output, its signals and its end.
+
+use std::fs::File;
+use std::os::unix::fs::FileExt as _;
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::{Mutex, OnceLock};
+
+use anyhow::{Result, ensure};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
+use crate::far::lock;
+use crate::keeper::Keeper;
+use crate::{Lab, wait_until};
+
+/// Longest that a command may take. One that waits for the network gives up earlier.
+const COMMAND_SECONDS_MAX: u64 = 300;
+
+/// A running program. It is killed when this is dropped.
+pub struct Program {
+    child: Mutex<Child>,
+    /// Standard output and standard error, in files without a name.
+    output: [File; 2],
+    /// Ends the processes that have taken its place.
+    successors: OnceLock<Keeper>,
+}
+
+/// The exit code and the output of a command that has ended.
+#[derive(Debug)]
+pub struct Answer {
+    /// Its exit code.
+    pub code: i32,
+    /// Its standard output.
+    pub out: String,
+    /// Its standard error.
+    pub err: String,
+}
+
+impl Lab {
+    /// Starts a program that ends with this handle at the latest, also if the caller is killed.
+    pub fn spawn(&self, command: &mut Command) -> Program {
+        let program = Program::start(command.stdin(Stdio::null()));
+        // It may have ended already.
+        let _ = self.keep(program.pid());
+        program
+    }
+}
+
+impl Program {
+    /// Starts a command, and keeps its output.
+    pub fn start(command: &mut Command) -> Program {
+        Program::start_with(command, |_| {})
+    }
+
+    /// As [`Program::start`], but `redirect` may lead an output elsewhere.
+    pub fn start_with(command: &mut Command, redirect: impl FnOnce(&mut Command)) -> Program {
+        let output = [(); 2].map(|()| tempfile::tempfile().expect("a temporary file can be made"));
+        let [out, err] = output.each_ref().map(|file| file.try_clone().expect("a descriptor"));
+        redirect(command.stdout(out).stderr(err));
+        let child = command.spawn().unwrap_or_else(|error| panic!("{command:?}: {error}"));
+        // The command would hold the write ends of the caller's pipes open.
+        command.stdout(Stdio::null()).stderr(Stdio::null());
+        Program { child: Mutex::new(child), output, successors: OnceLock::new() }
+    }
+
+    /// Returns its process id.
+    pub fn pid(&self) -> u32 {
+        lock(&self.child).id()
+    }
+
+    /// Returns its standard output so far.
+    pub fn out(&self) -> String {
+        read(&self.output[0])
+    }
+
+    /// Returns its standard error so far.
+    pub fn err(&self) -> String {
+        read(&self.output[1])
+    }
+
+    /// Returns both outputs, one after the other.
+    pub fn log(&self) -> String {
+        self.out() + &self.err()
+    }
+
+    /// Writes a line to its standard input, which has to be a pipe.
+    pub fn type_line(&self, line: &str) {
+        use std::io::Write as _;
+        let mut child = lock(&self.child);
+        writeln!(child.stdin.as_mut().expect("its input is a pipe"), "{line}").expect("it reads");
+    }
+
+    /// Sends it a signal.
+    pub fn signal(&self, signal: Signal) {
+        send_signal(self.pid(), signal);
+    }
+
+    /// Has a process that is no child of ours end with this one.
+    pub fn adopt(&self, pid: u32) {
+        let keeper = self.successors.get_or_init(|| {
+            let dir = tempfile::tempdir().expect("a temporary directory can be made").keep();
+            Keeper::start(&dir).expect("there is a shell")
+        });
+        // It may have ended already.
+        let _ = keeper.note(pid);
+    }
+
+    /// Returns its exit status, if it has ended.
+    pub fn ended(&self) -> Option<ExitStatus> {
+        lock(&self.child).try_wait().expect("it is our child")
+    }
+
+    /// Waits for its end.
+    #[track_caller]
+    pub fn wait(&self, seconds: u64) -> ExitStatus {
+        match wait_until("the process ends", seconds, || self.ended()) {
+            Ok(status) => status,
+            Err(error) => panic!("{error}\n{}", self.log()),
+        }
+    }
+
+    /// Closes its input, and waits for its end, which no signal may cause.
+    #[track_caller]
+    pub fn finish(&self, seconds: u64) -> Answer {
+        drop(lock(&self.child).stdin.take());
+        let status = self.wait(seconds);
+        let Some(code) = status.code() else { panic!("{status}\n{}", self.log()) };
+        Answer { code, out: self.out(), err: self.err() }
+    }
+
+    /// Sends SIGKILL, and waits for its end.
+    pub fn kill(&self) {
+        let mut child = lock(&self.child);
+        let _ = child.kill();
+        let _ = child.wait();
+    }
+}
+
+impl Drop for Program {
+    fn drop(&mut self) {
+        self.kill();
+    }
+}
+
+impl Answer {
+    /// Runs a command to its end.
+    #[track_caller]
+    pub fn of(command: &mut Command) -> Answer {
+        Program::start(command).finish(COMMAND_SECONDS_MAX)
+    }
+
+    /// Returns the standard output.
+    ///
+    /// # Errors
+    /// When the command has failed.
+    pub fn result(self) -> Result<String> {
+        ensure!(self.code == 0, "exit code {}\n{}{}", self.code, self.out, self.err);
+        Ok(self.out)
+    }
+
+    /// Asserts success, and returns the standard output.
+    #[track_caller]
+    pub fn ok(self) -> String {
+        assert!(self.code == 0, "exit code {}\n{}{}", self.code, self.out, self.err);
+        self.out
+    }
+
+    /// Asserts success, and returns the standard output as JSON.
+    #[track_caller]
+    pub fn json(self) -> serde_json::Value {
+        serde_json::from_str(&self.ok()).expect("the output is JSON")
+    }
+
+    /// Asserts the exit code, and that the standard error has all these words. Returns it.
+    #[track_caller]
+    pub fn fails(self, code: i32, words: &[&str]) -> String {
+        let has_all = words.iter().all(|word| self.err.contains(word));
+        assert!(self.code == code && has_all, "not {code} with {words:?}: {self:#?}");
+        self.err
+    }
+}
+
+/// Sends a signal to a process that runs.
+#[track_caller]
+pub fn send_signal(pid: u32, signal: Signal) {
+    kill(Pid::from_raw(pid.cast_signed()), signal).expect("the process runs");
+}
+
+/// Leaves the file's offset alone, at which the program writes.
+fn read(file: &File) -> String {
+    let mut bytes = vec![0; file.metadata().expect("the file is open").len() as usize];
+    file.read_exact_at(&mut bytes, 0).expect("the file only grows");
+    String::from_utf8_lossy(&bytes).into_owned()
+}

@@ -1,0 +1,87 @@
+//! RustBalance as its users run it: the real binary beside a private Tor network of C tor nodes, a
+//! stock C tor client that reaches it, and a real nginx behind it.
+//!
+//! The lab is the one that `RUSTBALANCE_LAB_DIR` names, or a new one. `.config/nextest.toml` says
+//! which tests run beside others; under `cargo test`, run them with one test thread.
+
+mod added;
+mod arti;
+mod backends;
+mod bandwidth;
+mod busy_site;
+mod charts;
+mod classic;
+mod clients;
+mod cluster;
+mod containers;
+mod control_keys;
+mod control_port;
+mod cores;
+mod counts;
+mod daemons;
+mod dashboard;
+mod defence;
+mod descriptor;
+mod drain;
+mod embed;
+mod embed_cluster;
+mod endings;
+mod engines;
+mod exhaustion;
+mod faults;
+mod filter;
+mod front_ends;
+mod full_disk;
+mod guards;
+mod hydra;
+mod links;
+mod listeners;
+mod losses;
+mod machine;
+mod marks;
+mod observer;
+mod offline;
+mod old_process;
+mod onion_backends;
+mod onionbalance;
+mod points;
+mod pow;
+mod probe;
+mod protections;
+mod reload;
+mod sealed;
+mod secrets;
+mod serve;
+mod single_onion;
+mod steady;
+mod systemd;
+mod torrc;
+mod turbo;
+mod unreachable;
+mod upgrade;
+mod vaults;
+
+use std::path::PathBuf;
+use std::sync::OnceLock;
+
+use rustbalance_lab::{Client, Lab, LabOptions};
+use support::{
+    arti_client, daemon, drop_in, instances, introducer, named, nodes, offline as offline_master,
+    recovery, service, spellings, upgrading,
+};
+
+/// One lab and one client for all tests of this process.
+fn lab() -> &'static (Lab, Client) {
+    static LAB: OnceLock<(Lab, Client)> = OnceLock::new();
+    LAB.get_or_init(|| {
+        let lab = Lab::shared_or(LabOptions::hourly()).expect("a lab can be had");
+        let torrc = format!("Log [rend]info file {}", client_log(&lab).display());
+        let client = lab.client_with("test", &torrc).expect("a client starts");
+        (lab, client)
+    })
+}
+
+/// What that client says of its requests. Other processes share the lab, but not this file.
+fn client_log(lab: &Lab) -> PathBuf {
+    lab.dir().join(format!("client-of-the-tests-{}.log", std::process::id()))
+}

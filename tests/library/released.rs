@@ -1,0 +1,4 @@
+//! What the last release shows its users keeps working.
+
+mod examples;
+mod surface;
