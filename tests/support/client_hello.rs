@@ -2,12 +2,11 @@
 
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
-use rustbalance_lab::wait_until;
+use kit::{Config, NO_NETWORK, Place, Process, Program, eventually};
 
 use crate::observer::read_record;
-use crate::program::NO_NETWORK;
 
 const SERVER_NAME: &[u8] = &[0, 0];
 const PADDING: &[u8] = &[0, 21];
@@ -15,15 +14,6 @@ const KEY_SHARE: &[u8] = &[0, 51];
 
 /// The fields of a ClientHello in their order, without their random bytes.
 pub type ClientHello = Vec<String>;
-
-/// A process that is killed when this is dropped.
-struct Killed(Child);
-
-impl Drop for Killed {
-    fn drop(&mut self) {
-        let _ = self.0.kill().and_then(|()| self.0.wait());
-    }
-}
 
 /// Calls `start` with `[arti]` tables whose only relay is a socket of this function. Returns the
 /// first ClientHello.
@@ -38,13 +28,11 @@ pub fn of_the_binary() -> ClientHello {
 
 /// As [`of_the_binary`], with more in the binary's environment.
 pub fn of_the_binary_with(environment: &[(&str, &Path)]) -> ClientHello {
-    let place = crate::program::Place::new();
+    let place = Place::new();
     record(|arti| {
-        let service = "service = [{ name = 'main', port = [{ virtual = 80, hello = true }] }]";
-        place.configure(&format!("state_dir = 'state'\n{service}\n{arti}"));
-        let mut command = place.command(&["run", "--config", "rustbalance.toml"]);
-        command.envs(environment.iter().copied());
-        crate::running::Process::spawn(&place, command)
+        place.configure(Config::new().text(arti));
+        let mut command = place.command("run --config rustbalance.toml");
+        Process::spawn(&place, command.envs(environment.iter().copied()))
     })
 }
 
@@ -54,7 +42,7 @@ pub fn of_tor(tor: &mut Command, data_dir: &Path) -> ClientHello {
     first_at(|relay| {
         tor.args("-f - --defaults-torrc /nonexistent --SocksPort auto --UseBridges 1".split(' '));
         tor.args(["--Bridge", &relay.to_string(), "--DataDirectory"]).arg(data_dir);
-        Killed(tor.stdin(Stdio::null()).spawn().expect("tor is installed"))
+        Program::start(tor.stdin(Stdio::null()))
     })
 }
 
@@ -62,8 +50,7 @@ fn first_at<T>(start: impl FnOnce(SocketAddr) -> T) -> ClientHello {
     let relay = TcpListener::bind("127.0.0.1:0").expect("loopback has ports");
     relay.set_nonblocking(true).expect("the socket is open");
     let _process = start(relay.local_addr().expect("the socket is bound"));
-    let (mut link, _) =
-        wait_until("a link", 60, || relay.accept().ok()).expect("the process dials");
+    let (mut link, _) = eventually("the process dials", 60, || relay.accept().ok());
     fields(&read_record(&mut link).expect("a record comes"))
 }
 

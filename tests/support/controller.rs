@@ -4,9 +4,10 @@ use std::io::{BufRead as _, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
-use rustbalance_lab::wait_until;
+use kit::{Answer, eventually};
 
 /// The login with the password of [`hashed_password`].
 pub const LOGIN: &str = "AUTHENTICATE \"pw\"";
@@ -20,20 +21,19 @@ impl<T: Read + Write> Connection for T {}
 /// A connection to a control port.
 pub struct Controller(BufReader<Box<dyn Connection>>);
 
-/// What the installed tor prints for the password of [`LOGIN`].
+/// Returns the installed tor's hash of the password of [`LOGIN`].
 pub fn hashed_password() -> String {
-    let tor = std::process::Command::new("tor").args(["--quiet", "--hash-password", "pw"]).output();
-    String::from_utf8_lossy(&tor.expect("tor is installed").stdout).trim().to_owned()
+    Answer::of(Command::new("tor").args(["--quiet", "--hash-password", "pw"])).ok().trim().into()
 }
 
-/// The login with the cookie in this file.
+/// Returns the login with the cookie in this file.
 pub fn cookie_login(file: &Path) -> String {
     let cookie = std::fs::read(file).expect("the server has written its cookie");
-    format!("AUTHENTICATE {}", String::from_iter(cookie.iter().map(|byte| format!("{byte:02x}"))))
+    format!("AUTHENTICATE {}", data_encoding::HEXLOWER.encode(&cookie))
 }
 
 impl Controller {
-    /// Connect to `IP:PORT` or `unix:PATH`, once something listens there.
+    /// Connects to `IP:PORT` or `unix:PATH`, once something listens there.
     pub fn connect(address: &str) -> Controller {
         let patience = Some(Duration::from_secs(SECONDS_MAX));
         let connect = || -> std::io::Result<Box<dyn Connection>> {
@@ -44,29 +44,29 @@ impl Controller {
             let stream = TcpStream::connect(address)?;
             stream.set_read_timeout(patience).map(|()| Box::new(stream) as _)
         };
-        let stream = wait_until("the control port opens", SECONDS_MAX, || connect().ok());
-        Controller(BufReader::new(stream.expect("the server has a control port")))
+        let stream = eventually("the control port opens", SECONDS_MAX, || connect().ok());
+        Controller(BufReader::new(stream))
     }
 
-    /// Connect, and log in with this command.
+    /// Connects, and logs in with this command.
     pub fn logged_in(address: &str, login: &str) -> Controller {
         let mut controller = Controller::connect(address);
         assert_eq!(controller.ask(login), "250 OK\r\n");
         controller
     }
 
-    /// Send these bytes at once.
+    /// Sends these bytes at once.
     pub fn send(&mut self, text: &str) {
         self.0.get_mut().write_all(text.as_bytes()).expect("the connection is open");
     }
 
-    /// Send a command, and return its reply.
+    /// Sends a command, and returns its reply.
     pub fn ask(&mut self, command: &str) -> String {
         self.send(&format!("{command}\r\n"));
         self.reply()
     }
 
-    /// Return the next reply or event.
+    /// Returns the next reply or event.
     pub fn reply(&mut self) -> String {
         let mut reply = String::new();
         loop {
@@ -79,14 +79,14 @@ impl Controller {
         }
     }
 
-    /// Add a service with these arguments; returns its address without `.onion`.
+    /// Adds a service with these arguments. Returns its address without `.onion`.
     pub fn add(&mut self, arguments: &str) -> String {
         let reply = self.ask(&format!("ADD_ONION {arguments}"));
         let service = reply.lines().find_map(|line| line.strip_prefix("250-ServiceID="));
         service.unwrap_or_else(|| panic!("{reply}")).to_owned()
     }
 
-    /// All that the server sends until it closes the connection.
+    /// Returns all that the server sends until it closes the connection.
     pub fn rest(mut self) -> String {
         let mut rest = String::new();
         if let Err(error) = self.0.read_to_string(&mut rest) {

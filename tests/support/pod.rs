@@ -1,25 +1,16 @@
 //! The real binary as Kubernetes runs it under the restricted policy: as a user without a name or a
 //! home, with group 0 and one more group, and with a volume that is a mount point. Needs root.
 
-use std::process::{Command, Stdio};
+use std::fmt::Display;
+use std::process::Command;
 
-use nix::sys::signal::Signal;
-
-use crate::program::{Answer, Place};
-use crate::running::Process;
-use crate::service::onion_of;
+use kit::{Answer, Json as _, Place, Process, Program, Words, assert_lacks};
 
 /// The pod's `fsGroup`, as in the examples of `packaging/container/`.
 pub const FS_GROUP: u32 = 65532;
 
 /// Two users that `/etc/passwd` does not have, from a range of OpenShift.
 pub const USERS: [u32; 2] = [1_000_680_000, 1_000_680_001];
-
-/// `run` with the pod's configuration.
-pub const RUN: [&str; 3] = ["run", "--config", "rustbalance.toml"];
-
-/// `check` with the pod's configuration.
-pub const CHECK: [&str; 3] = ["check", "--config", "rustbalance.toml"];
 
 /// A place whose directory `volume` is mounted at `data`. The state is in `data/rustbalance`.
 pub struct Pod {
@@ -40,13 +31,13 @@ impl Pod {
         pod
     }
 
-    /// Write the configuration.
-    pub fn configure(&self, text: &str) {
-        self.place.configure(text);
-        self.shell("chmod 644 rustbalance.toml");
+    /// Writes the configuration.
+    pub fn configure(&self, config: impl Display) {
+        self.place.configure(config);
+        self.place.set_mode("rustbalance.toml", 0o644);
     }
 
-    /// Do what the kubelet does to a volume at each mount, if the pod has an `fsGroup`.
+    /// Does what the kubelet does to a volume at each mount, if the pod has an `fsGroup`.
     pub fn apply_fs_group(&self) {
         self.shell(&format!(
             "chgrp -hR {FS_GROUP} volume; chmod -R ug+rw volume
@@ -54,54 +45,52 @@ impl Pod {
         ));
     }
 
-    /// Run a script as root, with the volume mounted and the binary as `$0`.
+    /// Runs a script as root, with the volume mounted and the binary as `$0`.
     pub fn shell(&self, script: &str) {
         let script =
             format!("umask 022; if [ -d data ]; then mount --bind volume data; fi\n{script}");
         let mut command = Command::new("unshare");
-        command.args(["--mount", "sh", "-ec", &script, crate::binary()]);
-        let output = command.current_dir(self.place.path("")).output().expect("there is unshare");
-        assert!(output.status.success(), "{script}\n{output:?}");
+        command.args(["--mount", "sh", "-ec", &script, kit::binary()]);
+        Answer::of(self.place.enter(&mut command)).ok();
     }
 
-    /// Run the binary as `user` to its end.
-    pub fn exec(&self, user: u32, arguments: &[&str]) -> Answer {
-        let output = self.command(user, arguments).output().expect("there is unshare");
-        let text = |bytes| String::from_utf8(bytes).expect("it writes UTF-8");
-        let (out, err) = (text(output.stdout), text(output.stderr));
-        Answer { code: output.status.code().unwrap_or(-1), out, err }
+    /// Runs the binary as `user` to its end.
+    pub fn exec(&self, user: u32, arguments: impl Words) -> Answer {
+        Answer::of(&mut self.command(user, arguments))
     }
 
-    /// Start `run` as `user`, and wait until the liveness probe of the examples passes.
-    pub fn start(&self, user: u32) -> Process<'_> {
-        let mut process = Process::begin(&self.place, &mut self.command(user, &RUN));
-        process.wait_for("it answers", |_| (self.exec(user, &["status"]).code == 0).then_some(()));
+    /// Starts `run` as `user`, and waits until the liveness probe of the examples passes.
+    pub fn start(&self, user: u32) -> Process {
+        let run = Program::start(&mut self.command(user, "run --config rustbalance.toml"));
+        let process = Process::of(run, &self.place);
+        process.wait_until("the process answers", 180, || {
+            assert_eq!(process.ended(), None, "{}", process.log());
+            self.exec(user, "status").code == 0
+        });
         process
     }
 
     /// Returns the onion address of the process that runs as `user`.
     pub fn onion(&self, user: u32) -> String {
-        let said = self.exec(user, &["status", "--json"]);
-        onion_of(&said.out.parse().unwrap_or_else(|_| panic!("{said:?}")))
+        self.exec(user, "status --json").json()["services"][0]["onion"].text().to_owned()
     }
 
-    /// Stop the process of `user` as the kubelet does. Returns its onion address, which must not be
-    /// in the pod's log.
-    pub fn stop(&self, user: u32, mut process: Process<'_>) -> String {
+    /// Stops the process of `user` as the kubelet does. Returns its onion address, which must not
+    /// be in the pod's log.
+    #[expect(clippy::needless_pass_by_value, reason = "the process ends here")]
+    pub fn stop(&self, user: u32, process: Process) -> String {
         let onion = self.onion(user);
-        process.signal(Signal::SIGTERM);
-        assert_eq!(process.end().code(), Some(0), "{}", process.read("err"));
-        let log = process.read("out") + &process.read("err");
-        assert!(!log.contains(onion.trim_end_matches(".onion")), "{log}");
+        assert_eq!(process.stop(30).code(), Some(0), "{}", process.log());
+        assert_lacks(&process.log(), &[onion.trim_end_matches(".onion")]);
         onion
     }
 
-    /// Start `run` as `user`, and stop it. Returns its onion address.
+    /// Starts `run` as `user`, and stops it. Returns its onion address.
     pub fn start_and_stop(&self, user: u32) -> String {
         self.stop(user, self.start(user))
     }
 
-    fn command(&self, user: u32, arguments: &[&str]) -> Command {
+    fn command(&self, user: u32, arguments: impl Words) -> Command {
         let mut command = Command::new("unshare");
         let mut network = "";
         if !self.has_network {
@@ -113,18 +102,16 @@ impl Pod {
              exec setpriv --reuid={user} --regid=0 --groups={FS_GROUP} ./rustbalance \"$@\"",
             self.mounts
         );
-        command.args(["--mount", "sh", "-ec", &script, crate::binary()]).args(arguments);
-        command.current_dir(self.place.path("")).stdin(Stdio::null());
+        command.args(["--mount", "sh", "-ec", &script, kit::binary()]).args(arguments.words());
+        self.place.enter(&mut command).env_remove("USER").env_remove("JOURNAL_STREAM");
         command.env("HOME", "/").env("XDG_STATE_HOME", self.place.path("data"));
-        command.env_remove("USER").env_remove("RUSTBALANCE_LOG").env_remove("JOURNAL_STREAM");
         command
     }
 }
 
 /// Returns the text of an example in `packaging/container/`.
 pub fn example(name: &str) -> String {
-    let path = format!("{}/../../packaging/container/{name}", env!("CARGO_MANIFEST_DIR"));
-    std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{path}: {error}"))
+    kit::read(kit::repository().join("packaging/container").join(name))
 }
 
 /// Returns the block of text below a key of a YAML file, without its indentation.

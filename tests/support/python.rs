@@ -3,18 +3,17 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// A directory with the programs of these packages, installed once under `name`; `None`, and the
-/// test is skipped, where they cannot be had.
+/// Returns a directory with the programs of these packages, installed once under `name`. Skips the
+/// test where they cannot be had.
 pub fn programs(name: &str, packages: &[&str]) -> Option<PathBuf> {
     let installed = install(name, packages);
     if let Err(error) = &installed {
         let last = error.lines().last().unwrap_or_default();
-        rustbalance_lab::skipped(format!("no {name} from PyPI: {last}"));
+        kit::skipped(format!("no {name} from PyPI: {last}"));
     }
     installed.ok()
 }
 
-/// See [`programs`]; or why there are none.
 fn install(name: &str, packages: &[&str]) -> Result<PathBuf, String> {
     let place = kit::scratch().join(name);
     let done = place.join(packages.join("+"));
