@@ -105,7 +105,7 @@ impl Cluster {
     ) -> Cluster {
         let operator = Place::new();
         let key = operator.name("main.key");
-        operator.rustbalance(["key", "new", &key]).ok();
+        operator.new_key(&key);
         let start = |number| {
             let key = if number == 0 || keys == Keys::Copied { &key } else { "cluster" };
             let listen = crate::free_address();

@@ -19,6 +19,8 @@ pub struct Config {
     arguments: Vec<String>,
     environment: Vec<(String, String)>,
     group: Option<u32>,
+    network: Option<String>,
+    log_file: Option<PathBuf>,
 }
 
 impl Default for Config {
@@ -37,7 +39,15 @@ impl Config {
     /// Returns nothing but the state directory `state`.
     pub fn bare() -> Config {
         let tables = parse("state_dir = 'state'");
-        Config { tables, binary: None, arguments: Vec::new(), environment: Vec::new(), group: None }
+        Config {
+            tables,
+            binary: None,
+            arguments: Vec::new(),
+            environment: Vec::new(),
+            group: None,
+            network: None,
+            log_file: None,
+        }
     }
 
     /// Merges TOML in. `[service]` and `[service.port]` mean the first service and its first port,
@@ -156,6 +166,18 @@ impl Config {
         Config { group: Some(group), ..self }
     }
 
+    /// Puts these `[arti]` tables in place of those of the lab, or of no network.
+    #[must_use]
+    pub fn network(self, arti: &str) -> Config {
+        Config { network: Some(arti.to_owned()), ..self }
+    }
+
+    /// Appends the process's standard error to a file that outlasts it.
+    #[must_use]
+    pub fn log_file(self, path: impl Into<PathBuf>) -> Config {
+        Config { log_file: Some(path.into()), ..self }
+    }
+
     /// Starts a process in a new place beside a lab, and waits until it is ready.
     #[track_caller]
     pub fn start(&self, lab: &Lab) -> Process {
@@ -178,7 +200,7 @@ impl Config {
     /// As [`Config::launch`], by a command that ends with the binary's name.
     pub fn launch_by(&self, mut command: Command, lab: &Lab, place: &Place) -> Process {
         let network = lab.arti_toml();
-        let program = lab.spawn(self.prepare(&mut command, &network, place));
+        let program = lab.kept(self.spawn(&mut command, &network, place));
         Process::configured(program, place, self, network)
     }
 
@@ -192,13 +214,13 @@ impl Config {
     #[track_caller]
     pub fn start_offline_in(&self, place: &Place) -> Process {
         let mut command = Command::new(self.program());
-        let program = Program::start(self.prepare(&mut command, NO_NETWORK, place));
+        let program = self.spawn(&mut command, NO_NETWORK, place);
         Process::configured(program, place, self, NO_NETWORK.to_owned()).answering()
     }
 
     /// Returns the file's text for the network of these `[arti]` tables.
     pub fn text(&self, network: &str) -> String {
-        let mut tables = parse(network);
+        let mut tables = parse(self.network.as_deref().unwrap_or(network));
         merge(&mut tables, self.tables.clone());
         // `scripts/test --long` runs the same tests on arti's circuits, which have no single hop.
         if let Ok(engine) = std::env::var("RUSTBALANCE_TEST_CIRCUITS")
@@ -216,8 +238,8 @@ impl Config {
         other.unwrap_or_else(|| crate::binary())
     }
 
-    /// Writes the file, and completes the command.
-    fn prepare<'c>(&self, run: &'c mut Command, network: &str, place: &Place) -> &'c mut Command {
+    /// Writes the file, and completes and starts the command.
+    fn spawn(&self, run: &mut Command, network: &str, place: &Place) -> Program {
         let file = place.configure(self.text(network));
         // As the package has it, so that the file may hold a password.
         place.set_mode("rustbalance.toml", 0o640);
@@ -230,7 +252,11 @@ impl Config {
         if let Some(group) = self.group {
             run.gid(group);
         }
-        run.envs(self.environment.iter().cloned())
+        run.envs(self.environment.iter().cloned());
+        match &self.log_file {
+            Some(log) => Program::start_logging(run, log),
+            None => Program::start(run),
+        }
     }
 }
 

@@ -1,7 +1,8 @@
 //! A directory in which the binary runs, with its configuration and its state.
 
 use std::fmt::Display;
-use std::os::unix::fs::PermissionsExt as _;
+use std::fs::{DirBuilder, Metadata, Permissions};
+use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
@@ -59,11 +60,59 @@ impl Place {
         read(self.path(name))
     }
 
+    /// As [`Place::write`], but only the owner can use the file and its new directories.
+    pub fn write_private(&self, name: &str, contents: impl AsRef<[u8]>) -> PathBuf {
+        self.directory(name.rsplit_once('/').map_or("", |(directory, _)| directory));
+        let path = self.write(name, contents);
+        self.set_mode(name, 0o600);
+        path
+    }
+
+    /// Makes a directory that only the owner can use, unless it exists.
+    #[track_caller]
+    pub fn directory(&self, name: &str) {
+        self.on(name, |path| DirBuilder::new().recursive(true).mode(0o700).create(path));
+    }
+
+    /// Makes a symbolic link to `target`.
+    #[track_caller]
+    pub fn link(&self, target: impl AsRef<Path>, name: &str) {
+        self.on(name, |path| std::os::unix::fs::symlink(target, path));
+    }
+
+    /// Removes a file, a link, or a whole directory.
+    #[track_caller]
+    pub fn remove(&self, name: &str) {
+        self.on(name, |path| std::fs::remove_file(path).or_else(|_| std::fs::remove_dir_all(path)));
+    }
+
+    /// Returns whether a file exists.
+    pub fn has(&self, name: &str) -> bool {
+        self.path(name).exists()
+    }
+
+    /// Returns the contents of a file.
+    #[track_caller]
+    pub fn bytes(&self, name: &str) -> Vec<u8> {
+        self.on(name, |path| std::fs::read(path))
+    }
+
+    /// Returns the metadata of a file, or of a link's target.
+    #[track_caller]
+    pub fn metadata(&self, name: &str) -> Metadata {
+        self.on(name, Path::metadata)
+    }
+
+    /// Returns the permissions of a file or directory.
+    #[track_caller]
+    pub fn mode(&self, name: &str) -> u32 {
+        self.metadata(name).permissions().mode() & 0o7777
+    }
+
     /// Sets the permissions of a file or directory.
     #[track_caller]
     pub fn set_mode(&self, name: &str, mode: u32) {
-        let mode = std::fs::Permissions::from_mode(mode);
-        std::fs::set_permissions(self.path(name), mode).expect("the file is ours");
+        self.on(name, |path| std::fs::set_permissions(path, Permissions::from_mode(mode)));
     }
 
     /// Writes `rustbalance.toml`, from a [`Config`](crate::Config) or a text. Returns its path.
@@ -94,6 +143,23 @@ impl Place {
     #[track_caller]
     pub fn run(&self, arguments: impl Words) -> Answer {
         Answer::of(self.command(arguments).args(["--config", "rustbalance.toml"]))
+    }
+
+    /// Runs a script that has to succeed, in which `$0` is the binary. Returns its output.
+    #[track_caller]
+    pub fn shell(&self, script: &str) -> String {
+        Answer::of(self.enter(Command::new("sh").args(["-ec", script, crate::binary()]))).ok()
+    }
+
+    /// Makes a master key, and returns its address.
+    #[track_caller]
+    pub fn new_key(&self, name: &str) -> String {
+        self.rustbalance(["key", "new", name]).ok().trim().to_owned()
+    }
+
+    #[track_caller]
+    fn on<T>(&self, name: &str, act: impl FnOnce(&Path) -> std::io::Result<T>) -> T {
+        on_file(&self.path(name), act)
     }
 }
 
@@ -136,16 +202,19 @@ impl<W: Words + ?Sized> Words for &W {
 /// Returns the text of a file.
 #[track_caller]
 pub fn read(path: impl AsRef<Path>) -> String {
-    match std::fs::read_to_string(&path) {
-        Ok(text) => text,
-        Err(error) => panic!("{}: {error}", path.as_ref().display()),
-    }
+    on_file(path.as_ref(), |path| std::fs::read_to_string(path))
 }
 
 /// Writes a file.
 #[track_caller]
 pub fn write(path: impl AsRef<Path>, contents: impl AsRef<[u8]>) {
-    if let Err(error) = std::fs::write(&path, contents) {
-        panic!("{}: {error}", path.as_ref().display());
+    on_file(path.as_ref(), |path| std::fs::write(path, contents));
+}
+
+#[track_caller]
+fn on_file<T>(path: &Path, act: impl FnOnce(&Path) -> std::io::Result<T>) -> T {
+    match act(path) {
+        Ok(value) => value,
+        Err(error) => panic!("{}: {error}", path.display()),
     }
 }

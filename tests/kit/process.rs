@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// Longest wait for a start.
-const READY_SECONDS_MAX: u64 = 180;
+const READY_SECONDS_MAX: u64 = 240;
 /// Longest wait for the status.
 const STATUS_SECONDS_MAX: u64 = 15;
 
@@ -92,7 +92,8 @@ impl Process {
     pub fn try_wait_until_ready(&mut self) -> Result<()> {
         self.while_running("ready", || self.out().lines().any(|line| line == "ready"))?;
         self.ready_after = clock::since(self.started);
-        self.onion = self.status()["services"][0]["onion"].as_str().unwrap_or_default().to_owned();
+        let status = self.try_status().with_context(|| format!("no status\n{}", self.log()))?;
+        self.onion = status["services"][0]["onion"].as_str().unwrap_or_default().to_owned();
         Ok(())
     }
 

@@ -1,7 +1,9 @@
 //! A program that a test or a benchmark starts: its output, its signals and its end.
 
 use std::fs::File;
+use std::io::Write as _;
 use std::os::unix::fs::FileExt as _;
+use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::{Mutex, OnceLock};
 
@@ -19,7 +21,7 @@ const COMMAND_SECONDS_MAX: u64 = 300;
 /// A running program. It is killed when this is dropped.
 pub struct Program {
     child: Mutex<Child>,
-    /// Standard output and standard error, in files without a name.
+    /// Standard output and standard error.
     output: [File; 2],
     /// Ends the processes that have taken its place.
     successors: OnceLock<Keeper>,
@@ -39,7 +41,11 @@ pub struct Answer {
 impl Lab {
     /// Starts a program that ends with this handle at the latest, also if the caller is killed.
     pub fn spawn(&self, command: &mut Command) -> Program {
-        let program = Program::start(command.stdin(Stdio::null()));
+        self.kept(Program::start(command.stdin(Stdio::null())))
+    }
+
+    /// Has a program end with this handle at the latest.
+    pub fn kept(&self, program: Program) -> Program {
         // It may have ended already.
         let _ = self.keep(program.pid());
         program
@@ -54,7 +60,20 @@ impl Program {
 
     /// As [`Program::start`], but `redirect` may lead an output elsewhere.
     pub fn start_with(command: &mut Command, redirect: impl FnOnce(&mut Command)) -> Program {
-        let output = [(); 2].map(|()| tempfile::tempfile().expect("a temporary file can be made"));
+        Program::writing([nameless(), nameless()], command, redirect)
+    }
+
+    /// As [`Program::start`], but the standard error is appended to the file `log`.
+    pub fn start_logging(command: &mut Command, log: &Path) -> Program {
+        let log = File::options().create(true).read(true).append(true).open(log);
+        Program::writing([nameless(), log.expect("the log is writable")], command, |_| {})
+    }
+
+    fn writing(
+        output: [File; 2],
+        command: &mut Command,
+        redirect: impl FnOnce(&mut Command),
+    ) -> Program {
         let [out, err] = output.each_ref().map(|file| file.try_clone().expect("a descriptor"));
         redirect(command.stdout(out).stderr(err));
         let child = command.spawn().unwrap_or_else(|error| panic!("{command:?}: {error}"));
@@ -85,7 +104,6 @@ impl Program {
 
     /// Writes a line to its standard input, which has to be a pipe.
     pub fn type_line(&self, line: &str) {
-        use std::io::Write as _;
         let mut child = lock(&self.child);
         writeln!(child.stdin.as_mut().expect("its input is a pipe"), "{line}").expect("it reads");
     }
@@ -171,6 +189,12 @@ impl Answer {
         serde_json::from_str(&self.ok()).expect("the output is JSON")
     }
 
+    /// Asserts success, and that the standard error has all these words. Returns it.
+    #[track_caller]
+    pub fn warns(self, words: &[&str]) -> String {
+        self.fails(0, words)
+    }
+
     /// Asserts the exit code, and that the standard error has all these words. Returns it.
     #[track_caller]
     pub fn fails(self, code: i32, words: &[&str]) -> String {
@@ -184,6 +208,10 @@ impl Answer {
 #[track_caller]
 pub fn send_signal(pid: u32, signal: Signal) {
     kill(Pid::from_raw(pid.cast_signed()), signal).expect("the process runs");
+}
+
+fn nameless() -> File {
+    tempfile::tempfile().expect("a temporary file can be made")
 }
 
 /// Leaves the file's offset alone, at which the program writes.

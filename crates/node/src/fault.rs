@@ -6,6 +6,7 @@
 //! | value | fault |
 //! |---|---|
 //! | `core-died:NUMBER:SECONDS` | that data core panics once, `SECONDS` after it began to serve |
+//! | `core-died:NUMBER:FILE` | the same once `FILE` exists; the next two take a file as well |
 //! | `core-dying:NUMBER:SECONDS` | like `core-died`, but eight times in all |
 //! | `core-hung:NUMBER:SECONDS` | like `core-died`, but the core hangs |
 //! | `slots:NUMBER` | each core builds at most `NUMBER` rendezvous circuits at a time |
@@ -19,7 +20,7 @@
 //! | `unready:FILE` | the new process of an upgrade does not take over while `FILE` exists |
 //! | `no-ring:THREAD` | that thread gets no io_uring; read by `rustbalance_runtime::driver` |
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -38,9 +39,12 @@ pub(crate) async fn inject_into_data_core(core: u16) {
     static FAULTS_INJECTED: AtomicU32 = AtomicU32::new(0);
     // Each fault's name, and how often it happens in all.
     for (name, times) in [("core-died", 1), ("core-dying", 8), ("core-hung", 1)] {
-        let Some(seconds) = argument(&format!("{name}:{core}")) else { continue };
+        let Some(when) = argument::<String>(&format!("{name}:{core}")) else { continue };
         if FAULTS_INJECTED.load(Ordering::Relaxed) < times {
-            runtime::sleep(Duration::from_secs(seconds)).await;
+            match when.parse() {
+                Ok(seconds) => runtime::sleep(Duration::from_secs(seconds)).await,
+                Err(_) => poll_until(|| Path::new(&when).exists()).await,
+            }
             FAULTS_INJECTED.fetch_add(1, Ordering::Relaxed);
             if name == "core-hung" {
                 loop {
@@ -106,7 +110,11 @@ pub(crate) fn silence(service: &Service) {
 
 /// With the fault `unready`, wait until its file no longer exists.
 pub(crate) async fn while_unready() {
-    while argument::<PathBuf>("unready").is_some_and(|file| file.exists()) {
+    poll_until(|| argument::<PathBuf>("unready").is_none_or(|file| !file.exists())).await;
+}
+
+async fn poll_until(condition: impl Fn() -> bool) {
+    while !condition() {
         runtime::sleep(Duration::from_millis(20)).await;
     }
 }

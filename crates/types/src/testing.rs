@@ -9,8 +9,8 @@ use std::panic::{RefUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// How often [`wait_until`] checks its condition.
-const POLL: Duration = Duration::from_millis(50);
+/// The longest pause of [`wait_until`]. The first ones are short, for conditions that hold soon.
+const POLL_MAX: Duration = Duration::from_millis(50);
 
 /// The root of the repository, for tests that read its files.
 pub fn repository() -> &'static Path {
@@ -31,6 +31,7 @@ pub fn wait_until<T>(
     mut condition: impl FnMut() -> Option<T>,
 ) -> io::Result<T> {
     let deadline = Instant::now() + Duration::from_secs(seconds);
+    let mut pause = Duration::from_millis(1);
     loop {
         if let Some(value) = condition() {
             return Ok(value);
@@ -39,7 +40,8 @@ pub fn wait_until<T>(
             let text = format!("{what}: not within {seconds} s");
             return Err(io::Error::new(io::ErrorKind::TimedOut, text));
         }
-        std::thread::sleep(POLL);
+        std::thread::sleep(pause);
+        pause = POLL_MAX.min(pause * 5 / 4);
     }
 }
 
