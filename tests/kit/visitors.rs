@@ -74,15 +74,22 @@ impl Visitors {
     }
 
     /// Makes one visit after another.
-    pub fn in_a_row(mut visit: impl FnMut() -> Result<()> + Send + 'static) -> Visitors {
+    pub fn in_a_row(visit: impl FnMut() -> Result<()> + Send + 'static) -> Visitors {
+        Visitors::paced(Duration::ZERO, visit)
+    }
+
+    /// As [`Visitors::in_a_row`], but two visits begin at least `pace` apart.
+    pub fn paced(
+        pace: Duration,
+        mut visit: impl FnMut() -> Result<()> + Send + 'static,
+    ) -> Visitors {
         Visitors::schedule(move |shared, stop| {
             let mut due = clock::now();
             while lasts_until(stop, due) {
                 shared.offered.fetch_add(1, Ordering::Relaxed);
                 let request = Request::timed(clock::now(), &mut visit);
-                if request.result.is_err() {
-                    due = request.begun + FAILURE_MIN;
-                }
+                due = request.begun
+                    + if request.result.is_ok() { pace } else { pace.max(FAILURE_MIN) };
                 shared.ended.lock().push(request);
             }
         })
