@@ -5,10 +5,9 @@
 //!   command --SIGUSR2--> old process --starts--> new process --reports--> command
 //! ```
 //!
-//! The old process only has to handle SIGUSR2, as every release does. The new process sends
-//! [`reports`] of its progress to the command. None arrive if the new program is an earlier release
-//! or does not start. The command then infers the outcome from `/proc`, the admin socket and the
-//! old process's event log.
+//! The new process sends [`reports`] of its progress to the command. None arrive if it does not
+//! start, runs in another network namespace, or finds the name of their socket taken. The command
+//! then infers the outcome from `/proc`, the admin socket and the old process's event log.
 
 mod after_reload;
 mod reports;

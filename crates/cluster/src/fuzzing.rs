@@ -282,7 +282,7 @@ mod tests {
                 PeerEndpoint { machine: Name32(random.random()), addresses: texts(&mut random) };
             let ticket = Ticket {
                 cluster: random.random(),
-                lifts: random.random_bool(0.5).then(|| [random.random()].into()),
+                lifts: random.random_bool(0.5).then(|| random.random()).into_iter().collect(),
                 commands_ms: random.random_bool(0.5).then(|| random.random()),
                 settings: None,
                 nonce: Name32(random.random()),

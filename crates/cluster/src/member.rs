@@ -11,7 +11,6 @@ pub(crate) mod answers;
 pub mod granted_keys;
 mod host;
 mod machines;
-mod old_release;
 mod referrals;
 mod reports;
 mod service_details;
@@ -183,8 +182,6 @@ pub struct Member {
     closing_reports: Arc<Mutex<BTreeMap<MemberId, Arc<ClosingReports>>>>,
     /// The random token by which each other member's process identifies itself on its connections.
     tokens: Arc<Mutex<BTreeMap<MemberId, MemberToken>>>,
-    /// Whether each other member runs a release that is too old.
-    is_old_release: Arc<Mutex<BTreeMap<MemberId, Arc<bool>>>>,
     old_release_warnings: Arc<Repeats>,
     /// Aborts the task that answers other machines.
     listener_task: Arc<Mutex<Option<AbortHandle>>>,
@@ -228,7 +225,6 @@ impl Member {
                 .unwrap_or_default(),
             closing_reports: Arc::default(),
             tokens: Arc::default(),
-            is_old_release: Arc::default(),
             old_release_warnings: Arc::default(),
             listener_task: Arc::default(),
             clients: Arc::default(),

@@ -30,7 +30,7 @@ use crate::state::State;
 
 /// Why a node is refused, and what to do. The text follows the node's name.
 pub(crate) const OLD_RELEASE: &str =
-    "it runs a release before 0.5.0; install this version there, and restart it";
+    "it runs a release before 0.6.0; install this version there, and restart it";
 
 /// The status that a member periodically sends to every other member.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,6 +54,13 @@ pub struct Report {
     /// The pace of the member's timeouts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) pace: Option<Pace>,
+}
+
+impl Report {
+    /// No frame states a release, but every report since 0.6.0 has a pace.
+    pub(crate) fn is_of_old_release(&self) -> bool {
+        self.pace.is_none()
+    }
 }
 
 /// Why a member cannot publish.

@@ -12,7 +12,7 @@ use crate::command::{Command, Name32};
 use crate::files::StoredMembership;
 use crate::keys::vault::record::VaultRecord;
 use crate::ledger::{Ledger, Rounds};
-use crate::ticket::{Grant, Ticket};
+use crate::ticket::{Ticket, TicketError};
 
 /// The identities of the two machines in the fixtures' cluster, `node-a` and `node-b`.
 const MACHINES: [&str; 2] = [
@@ -95,20 +95,10 @@ fn the_grants_evictions_and_locks_that_a_release_has_stored_hold() {
 }
 
 #[test]
-fn a_ticket_of_a_release_is_read() {
-    let ticket = Ticket::read(&text(&fixture("ticket"))).expect("the signature is valid");
-    let [signer, holder] = machines();
-    assert_eq!((ticket.signer, ticket.holder), (signer, Some(holder)));
-    assert_eq!((ticket.grant, ticket.until), (Grant::Credentials, 1_798_328_012));
-}
-
-#[test]
-fn a_ticket_of_a_release_has_its_settings() {
-    let text = text(&fixture("../../a7d1c0d3/node/ticket"));
-    let ticket = Ticket::read(&text).expect("the signature is valid");
-    assert_eq!((ticket.grant, ticket.holder), (Grant::Master, Some(machines()[1])));
-    let settings = ticket.settings.expect("it has some");
-    assert!(settings.to_string().contains("\"hello\":true"), "{settings}");
+fn a_ticket_before_0_6_0_is_refused_by_name() {
+    for name in ["ticket", "../../a7d1c0d3/node/ticket"] {
+        assert_eq!(Ticket::read(&text(&fixture(name))), Err(TicketError::OldRelease));
+    }
 }
 
 #[test]
@@ -119,7 +109,7 @@ fn an_eviction_that_a_release_has_stored_stands_until_its_ticket_lifts_it() {
     let ticket = Ticket::read(&text(&node.join("ticket"))).expect("the signature is valid");
     let holder = ticket.holder.expect("the ticket names its machine");
     assert!(evictions.is_evicted(holder));
-    evictions.lift(holder, ticket.lifts.expect("the signer had heard of the eviction"));
+    evictions.lift(holder, ticket.lifts);
     assert!(!evictions.is_evicted(holder));
 }
 

@@ -70,12 +70,9 @@ pub struct Ticket {
     pub signer: Name32,
     /// The last index of the Raft log when the ticket was made. A machine that was evicted after
     /// this index cannot use the ticket.
-    #[serde(default)]
     pub after: u64,
-    /// The evictions of `holder` that the signer had heard of. A ticket of 0.5.0 has no list, and
-    /// lifts those that the admitting member has heard of.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) lifts: Option<BTreeSet<EvictionId>>,
+    /// The evictions of `holder` that the signer had heard of.
+    pub(crate) lifts: BTreeSet<EvictionId>,
     /// Locks and wipes up to this timestamp do not apply to the new machine.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) commands_ms: Option<u64>,
@@ -93,6 +90,9 @@ pub enum TicketError {
     /// The contents cannot be decoded, or the signature does not match them.
     #[error("the ticket was altered: copy all of it, or make another one")]
     Altered,
+    /// The ticket is whole, but has no `lifts`.
+    #[error("the ticket is of a release before 0.6.0: upgrade its node, and make another one")]
+    OldRelease,
     /// The ticket has expired.
     #[error("the ticket has expired: make another one, or correct the members' clocks")]
     Expired,
@@ -147,7 +147,7 @@ impl Ticket {
             endpoints,
             signer,
             after: last_log_index,
-            lifts: None,
+            lifts: BTreeSet::new(),
             commands_ms: None,
             settings: None,
         })
@@ -179,7 +179,7 @@ impl Ticket {
     /// to [`Ticket::check`].
     ///
     /// # Errors
-    /// [`TicketError::NoTicket`], [`TicketError::Altered`].
+    /// [`TicketError::NoTicket`], [`TicketError::Altered`], [`TicketError::OldRelease`].
     pub fn read(text: &str) -> Result<Ticket, TicketError> {
         let text = Ticket::unwrapped(text);
         let parts = text.strip_prefix(PREFIX).filter(|_| text.len() <= CLUSTER_TICKET_BYTES_MAX);
@@ -188,12 +188,15 @@ impl Ticket {
         let decode = |part| URL_SAFE_NO_PAD.decode(part).map_err(|_| TicketError::Altered);
         let contents = decode(contents)?;
         let signature = decode(signature)?;
-        let ticket: Ticket = serde_json::from_slice(&contents).map_err(|_| TicketError::Altered)?;
-        if is_signed(ticket.signer, &[SIGNATURE_CONTEXT, &contents].concat(), &signature) {
-            Ok(ticket)
-        } else {
-            Err(TicketError::Altered)
+        let is_signed_by =
+            |signer| is_signed(signer, &[SIGNATURE_CONTEXT, &contents].concat(), &signature);
+        if let Ok(ticket) = serde_json::from_slice::<Ticket>(&contents) {
+            return is_signed_by(ticket.signer).then_some(ticket).ok_or(TicketError::Altered);
         }
+        let json: serde_json::Value = serde_json::from_slice(&contents).unwrap_or_default();
+        let is_old =
+            json["lifts"].is_null() && Name32::deserialize(&json["signer"]).is_ok_and(is_signed_by);
+        Err(if is_old { TicketError::OldRelease } else { TicketError::Altered })
     }
 
     /// Checks, on a member, the ticket that `machine` presents. Whether the ticket was used before

@@ -7,8 +7,7 @@
 //! ```
 //!
 //! Sizes are in bytes, and each flag has one byte. The last five fields each have a four-byte
-//! length prefix. `peer` is written as text. Version 0.5.0 ends its offer after `padding`, and
-//! ignores what follows.
+//! length prefix. `peer` is written as text.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -69,7 +68,7 @@ impl OfferedLink {
             certificate: take_prefixed(&mut bytes)?.to_vec(),
             cells: take_prefixed(&mut bytes)?.to_vec(),
             padding: take_prefixed(&mut bytes)?.to_vec(),
-            overloaded: service_keys(take_prefixed(&mut bytes).unwrap_or_default()),
+            overloaded: service_keys(take_prefixed(&mut bytes)?),
         })
     }
 }
@@ -82,21 +81,4 @@ fn take_prefixed<'a>(bytes: &mut Reader<'a>) -> Option<&'a [u8]> {
 
 fn service_keys(bytes: &[u8]) -> Vec<ServiceKey> {
     bytes.as_chunks().0.iter().copied().map(ServiceKey).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{OfferedLink, ServiceKey};
-
-    #[test]
-    fn an_offer_is_that_of_0_5_0_with_the_overloaded_services_behind_it() {
-        let fields = b"\0\0\0\x0b127.0.0.1:9\0\0\0\x01c\0\0\0\x01n\0\0\0\x07reduced";
-        let released = [&[0, 3, 0, 1][..], &[9; 32], &1000_u64.to_be_bytes(), fields].concat();
-        let mut offer = OfferedLink::decode(&released).expect("an upgrade from 0.5.0 works");
-        assert!(offer.padding == b"reduced" && offer.overloaded.is_empty());
-        offer.overloaded = ["shop", "blog"].map(ServiceKey::named).into();
-        assert!(offer.encode().starts_with(&released));
-        let decoded = OfferedLink::decode(&offer.encode()).expect("it is whole");
-        assert_eq!(decoded.overloaded, offer.overloaded);
-    }
 }

@@ -45,7 +45,6 @@ pub struct ClusterStatus {
     pub away: Vec<String>,
     /// While an island has no `members`: the names of the nodes that it has last known, including
     /// its own.
-    #[serde(default)]
     pub remembered: Vec<String>,
     /// The state of Hydra, which replaces a flooded node with a standby node.
     pub hydra: NodesHydraStatus,
@@ -55,10 +54,8 @@ pub struct ClusterStatus {
     /// whose keys have not arrived. They are missing from the status document's `services`.
     pub services_without_keys: Vec<String>,
     /// Services whose visitors no published node can serve, by itself or through another node.
-    #[serde(default)]
     pub unserved: Vec<String>,
     /// A sentence for each service whose sealed keys a restart of this node would leave locked.
-    #[serde(default)]
     pub key_warnings: Vec<String>,
     /// The descriptors that were last published, by any node of the cluster.
     pub published: Vec<ClusterDescriptor>,

@@ -20,7 +20,6 @@ pub struct FullStatus {
     /// The process id.
     pub pid: u32,
     /// Whether the old process of an upgrade still runs. Its streams are not in this status.
-    #[serde(default)]
     pub old_process: bool,
     /// When the process started its cores (RFC 3339, UTC).
     pub started_at: Option<String>,
@@ -76,7 +75,6 @@ pub struct FullStatus {
     /// The absolute path of the configuration file that the process was started with.
     pub config_file: Option<String>,
     /// Whether the last reload has failed, and which changes wait for a restart.
-    #[serde(default)]
     pub reload: ReloadStatus,
     /// Whether clients can connect to every configured service. A process without configured
     /// services is ready when it has Tor's directory. A node of a cluster also needs its keys.

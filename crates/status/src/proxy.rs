@@ -11,7 +11,6 @@ pub struct BackendStatus {
     #[serde(rename = "virtual")]
     pub virtual_port: u16,
     /// The last port of a range; `None` for a single port.
-    #[serde(default)]
     pub virtual_last: Option<u16>,
     /// The backend's address.
     pub address: String,
@@ -31,10 +30,8 @@ pub struct BackendStatus {
     /// Whether neither a stream nor a health check has tried the backend yet.
     pub untried: bool,
     /// Whether the backend has no health check, so that only a stream finds out that it has died.
-    #[serde(default)]
     pub unchecked: bool,
     /// When the backend last accepted a stream or passed a check.
-    #[serde(default)]
     pub reached_at: Option<String>,
     /// Whether the backend is down by its checks and still answers, so that it gets the streams
     /// that no other backend can take.
@@ -102,7 +99,6 @@ pub struct CircuitsStatus {
     /// Streams that were ended because their circuit exceeded its rate of bytes.
     pub ended_bytes_total: u64,
     /// Streams that were ended because the operator banned or closed their circuit.
-    #[serde(default)]
     pub ended_operator_total: u64,
     /// Streams that asked for a port that is not served.
     pub unknown_ports_total: u64,
@@ -122,13 +118,10 @@ pub struct AnswersStatus {
     /// Streams without an answer: the client had sent bytes, or the backend closed at once.
     pub unanswered_total: u64,
     /// The other streams that their backend or a limit has cut.
-    #[serde(default)]
     pub interrupted_total: u64,
     /// Streams that had no answer two seconds after their client's latest byte.
-    #[serde(default)]
     pub late_total: u64,
     /// Streams that did not end in good order, by cause.
-    #[serde(default)]
     pub cut: CutsStatus,
     /// When a stream last got its first byte (RFC 3339, UTC).
     pub last_at: Option<String>,

@@ -51,7 +51,6 @@ pub struct ServiceStatus {
     /// Whether the service was added at run time.
     pub added: bool,
     /// Whether this is the dashboard's own onion service, whose only client is the operator.
-    #[serde(default)]
     pub dashboard: bool,
     /// Whether the service runs on credentials while no node of its cluster has the sealed master
     /// key open. The operator then has to run `vault unlock` before the time in `vault.until`.

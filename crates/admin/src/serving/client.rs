@@ -111,8 +111,7 @@ pub fn status(path: &Path) -> Result<FullStatus, AskError> {
     get(path, "/api/v1/status")
 }
 
-/// Ask for the status with a line of JSON instead of HTTP, which every release of the server
-/// answers. [`status`] does not work with release 23b8155, which has no HTTP API on its socket.
+/// Ask for the status as plain JSON, in a way that every release answers.
 pub fn status_of_any_version(path: &Path) -> Result<Value, AskError> {
     let answer = exchange(path, &[br#"{"command":"status"}"#, b"\n"], limits::ADMIN_SECONDS_MAX)?;
     serde_json::from_slice(&answer).map_err(unparsable(path))

@@ -21,8 +21,7 @@
 //!
 //! These lines use their own connection to the old process's admin socket, separate from the
 //! connection of [`super::upgrade`]. The new process opens that connection before it takes the
-//! admin socket over. An old process whose release lacks the `revocations` command answers with
-//! an error; then every revocation fails with [`Unreached`].
+//! admin socket over.
 
 mod drain;
 
@@ -48,9 +47,9 @@ use crate::{DrainCommand, Revocation, limits};
 /// Why a revocation has not reached the old process, and so has taken effect only in the new one.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unreached {
-    /// The old process does not support the request.
-    #[error("the old process of the upgrade was not reached: it is of an earlier release")]
-    EarlierRelease,
+    /// The line is too long, or the old process has answered it with an error.
+    #[error("the old process of the upgrade was not reached: it has refused the command")]
+    Refused,
     /// The connection has failed, and the old process may still run.
     #[error("the old process of the upgrade was not reached: {0}")]
     Connection(String),
@@ -123,11 +122,10 @@ impl OldProcess {
         let greet = || {
             let stream = connect(path, Duration::from_secs(limits::REVOCATION_SECONDS_MAX))?;
             let greeting = exchange(&stream, &serde_json::json!({ "command": "revocations" }))?;
-            Ok::<(_, Option<Greeting>), io::Error>((stream, greeting))
+            Ok::<(_, Greeting), io::Error>((stream, greeting.ok_or(io::ErrorKind::InvalidData)?))
         };
         let (stream, failure, next_serial) = match greet() {
-            Ok((stream, Some(greeting))) => (Some(stream), None, greeting.next_serial),
-            Ok((_, None)) => (None, Some(Unreached::EarlierRelease), 0),
+            Ok((stream, greeting)) => (Some(stream), None, greeting.next_serial),
             Err(error) => (None, Some(unreached(&error)), 0),
         };
         Arc::new(OldProcess { stream, failure: Mutex::new(failure), next_serial })
@@ -169,11 +167,11 @@ impl OldProcess {
     fn send_blocking(&self, revocation: &Revocation) -> Result<bool, Unreached> {
         let mut failure = self.failure.lock();
         let (Some(stream), None) = (&self.stream, &*failure) else {
-            return Err(failure.clone().unwrap_or(Unreached::EarlierRelease));
+            return Err(failure.clone().unwrap_or(Unreached::Refused));
         };
         match exchange(stream, revocation) {
             Ok(Some(RevocationAnswer { found })) => Ok(found),
-            Ok(None) => Err(Unreached::EarlierRelease),
+            Ok(None) => Err(Unreached::Refused),
             Err(error) if is_closed_by_peer(&error) => Ok(false),
             Err(error) => {
                 // The old process gets no further revocation, so it must not keep its streams.

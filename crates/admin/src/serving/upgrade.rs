@@ -20,7 +20,7 @@
 //!
 //! In the first line, `links` holds the new process's link settings. In the answers `offered` and
 //! `leaving`, `"links":true` means that both processes use the same links to guards (see
-//! `rustbalance_link::handover`). Earlier releases ignore `links`.
+//! `rustbalance_link::handover`).
 //!
 //! If the links are not shared, both processes build circuits slowly until the old process exits.
 //! A guard then sees two links from one address, and refuses circuits that are created quickly.
@@ -145,31 +145,18 @@ pub struct HandoverTerms {
     pub state_dir: PathBuf,
     /// How many circuits the new process may create through each guard in one burst. A guard that
     /// sees two links from one address refuses circuits on both if they are created too quickly.
-    #[serde(default)]
     pub creates: u64,
     /// How long the new process waits before it opens its first link. Above 0 if the old process
     /// has nearly used up the guards' allowance of new circuits for this address.
-    #[serde(default)]
     pub rest_ms: u64,
     /// The names of the services that the old process serves.
-    #[serde(default)]
     pub services: Vec<String>,
     /// Whether the new process may finish the upgrade while it still *stands by*: it is ready to
     /// serve, but waits for its cluster before it publishes.
     ///
     /// The old process allows this if it has no configured service. It also allows this if one of
-    /// its own services stands by, or has never been reachable. An earlier release omits the field,
-    /// which counts as `true`.
-    #[serde(default = "default_true")]
+    /// its own services stands by, or has never been reachable.
     pub stands_by: bool,
-}
-
-fn default_true() -> bool {
-    true
-}
-
-fn is_false(flag: &bool) -> bool {
-    !flag
 }
 
 /// A request of the new process, after `{"command":"handover"}`.
@@ -192,7 +179,7 @@ enum Reply {
         #[serde(flatten)]
         terms: HandoverTerms,
         /// Whether the new process gets the old process's links.
-        #[serde(default, skip_serializing_if = "is_false")]
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         links: bool,
     },
     /// The old process has stopped publishing, and the state directory is free.
@@ -200,7 +187,7 @@ enum Reply {
     /// The old process will exit.
     Leaving {
         /// Whether the old process shares all of its links to guards with the new process.
-        #[serde(default, skip_serializing_if = "is_false")]
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         links: bool,
     },
     /// The old process's introduction points are closing: new clients reach only the successor.
@@ -373,7 +360,7 @@ impl Predecessor {
     }
 
     /// Open a connection on which the old process sends its control port's connections, once the
-    /// upgrade has succeeded. An earlier release answers with an error instead.
+    /// upgrade has succeeded.
     pub fn ask_for_controllers(&self) -> io::Result<UnixStream> {
         let mut stream = UnixStream::connect(&self.path)?;
         stream.write_all(b"{\"command\":\"controllers\"}\n")?;

@@ -9,7 +9,7 @@
 //! ```
 //!
 //! Each line replaces the one before. Nothing depends on this connection but the status, so either
-//! side just gives up at an error. An earlier release answers with one.
+//! side just gives up at an error.
 
 use std::io::{self, Write as _};
 use std::os::unix::net::UnixStream;

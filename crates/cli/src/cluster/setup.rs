@@ -12,7 +12,7 @@ use std::process::ExitCode;
 
 use rustbalance_admin::ClusterCommand;
 use rustbalance_cluster::files;
-use rustbalance_cluster::ticket::Ticket;
+use rustbalance_cluster::ticket::{Ticket, TicketError};
 use rustbalance_config::FullConfig;
 use rustbalance_types::state_dir::StateDir;
 
@@ -48,7 +48,7 @@ pub(super) fn identity(target: &Target) -> Option<ExitCode> {
 
 /// Whether `text` is a ticket with all of its signature.
 pub(super) fn is_whole_ticket(text: &str) -> bool {
-    Ticket::read(text).is_ok()
+    matches!(Ticket::read(text), Ok(_) | Err(TicketError::OldRelease))
 }
 
 /// Returns the identity of the running node, or else that of `node.key`, which is made if missing.

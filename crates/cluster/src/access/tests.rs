@@ -193,7 +193,8 @@ async fn cluster() -> (Process, [Process; 5]) {
 
     // The founder has asked for the member's token when it has told what it serves.
     let original = member.member.as_ref().expect("the node has joined");
-    let (_report, reports) = watch::channel(Report::default());
+    let (_report, reports) =
+        watch::channel(Report { pace: Some(founder.pace()), ..Report::default() });
     let (_serves, serves) = watch::channel(Arc::default());
     let mut served = original.served();
     tokio::select! {

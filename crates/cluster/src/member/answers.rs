@@ -139,6 +139,9 @@ impl Member {
                     answer_vault(&*self.host_services, call, &mut link, reply).await?
                 }
                 Request::Report { report, last, clock_ms, clients, traffic } => {
+                    if is_member_key && report.is_of_old_release() {
+                        self.warn_of_old_release(route.from);
+                    }
                     if is_granted {
                         let skew_ms = skew_ms(clock_ms, clock::unix_ms());
                         let at = clock::boot_time();
@@ -250,12 +253,14 @@ impl Member {
     }
 
     /// Records the services that member `id` has announced, with their introduction points.
-    fn note_served(&self, id: MemberId, services: Vec<ServedOnWire>) -> Result<(), LinkError> {
+    fn note_served(&self, id: MemberId, mut services: Vec<ServedOnWire>) -> Result<(), LinkError> {
         let bytes: usize = services.iter().map(|service| service.served.len_bytes()).sum();
         if bytes > CLUSTER_SERVES_BYTES_MAX {
             return Err(LinkError::TooLong(u32::try_from(bytes).unwrap_or(u32::MAX)));
         }
-        let mut services = self.unless_old_release(id, services);
+        if self.has_old_release(id) {
+            services.clear();
+        }
         let mut protections = BTreeMap::new();
         let mut accepted = BTreeMap::new();
         let mut ports = BTreeMap::new();

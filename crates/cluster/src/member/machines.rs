@@ -117,17 +117,16 @@ impl Member {
         ticket: &Ticket,
     ) -> Result<(), MemberError> {
         let standing = self.evictions_of(machine).standing(machine);
-        let lifted = ticket.lifts.clone().unwrap_or_else(|| standing.clone());
-        if !standing.is_subset(&lifted) {
+        if !standing.is_subset(&ticket.lifts) {
             return Err(TicketError::TooOld.into());
         }
-        if lifted.is_empty() {
+        if ticket.lifts.is_empty() {
             return Ok(());
         }
         if self.current().was_used(ticket.nonce) {
             return Err(Rejection::TicketUsed.into());
         }
-        self.file.update(|stored| stored.evictions.lift(machine, lifted));
+        self.file.update(|stored| stored.evictions.lift(machine, ticket.lifts.clone()));
         if let Some(vault) = self.host_services.vault() {
             vault.confirm_readmission(machine).await;
         }
@@ -146,7 +145,7 @@ impl Member {
         let ticket = Ticket::new(issuer, lifetime, (grant, holder), place, clock::wall())?;
         let lifts = holder.map(|holder| self.evictions_of(holder).standing(holder));
         Ok(Ticket {
-            lifts: Some(lifts.unwrap_or_default()),
+            lifts: lifts.unwrap_or_default(),
             commands_ms: self.host_services.vault().map(|vault| vault.commands_ms()),
             ..ticket
         })

@@ -183,6 +183,21 @@ impl Member {
         }
     }
 
+    /// Whether the services of member `id` are refused. The member keeps its vote, because it would
+    /// otherwise publish alone.
+    pub(super) fn has_old_release(&self, id: MemberId) -> bool {
+        self.last_reports.lock().get(&id).is_some_and(|last| last.report.is_of_old_release())
+    }
+
+    /// Logs that member `id` is refused, at most once a minute.
+    pub(super) fn warn_of_old_release(&self, id: MemberId) {
+        if let Some(member) = self.current().members().get(&id)
+            && let Some(more) = self.old_release_warnings.allow()
+        {
+            tracing::warn!("node {:?} is refused: {OLD_RELEASE}{more}", member.name);
+        }
+    }
+
     fn profile_warning(&self, id: MemberId) -> Option<String> {
         let theirs = self.last_reports.lock().get(&id)?.report.pace?;
         (theirs != self.pace).then(|| {

@@ -14,7 +14,7 @@ use crate::keys::join::tests::Shop;
 use crate::link::tests::identity;
 use crate::link::{Link, Route};
 use crate::pace::Pace;
-use crate::protocol::Arrival;
+use crate::protocol::{Arrival, Report, ReportAnswer, Request};
 use crate::ticket::{Grant, Ticket, TicketError};
 
 /// Run this on a runtime of its own.
@@ -174,25 +174,28 @@ fn machines_join_with_tickets_and_go_on_without_their_founder() {
 }
 
 #[test]
-fn the_services_of_a_release_before_0_5_0_are_refused_until_they_come_with_ports() {
+fn a_member_before_0_6_0_is_named_and_its_services_are_refused() {
     run(async {
         let founder = founder().await;
         let member = join(2, &ticket(&founder, 1)).await.expect("it has a ticket");
         let endpoint = founder.endpoints().remove(0);
         let peer = super::peer(endpoint.machine, &endpoint.addresses);
         let mut client = member.client_for(founder.id(), peer);
-        let mut service = serde_json::json!({
+        let serves = serde_json::json!({ "Serves": [{
             "onion": "a.onion", "instances": 1, "percent": 100, "congestion_control": true,
             "usual_introductions": 0, "accepted": null, "lacks_points": false, "points": ["point"],
-            "protections": crate::protections::Protections::default(),
-        });
-        for is_refused in [true, false] {
-            let request = serde_json::json!({ "Serves": [service] });
-            client.ask::<()>(&request, Duration::from_secs(60)).await.expect("it is answered");
+        }] });
+        let timeout = Duration::from_secs(60);
+        for (pace, is_refused) in [(None, true), (Some(founder.pace()), false)] {
+            let report = Report { pace, ..Report::default() };
+            let report =
+                Request::Report { report, last: 0, clock_ms: 0, clients: 0, traffic: None };
+            client.ask::<ReportAnswer>(&report, timeout).await.expect("it is answered");
+            client.ask::<()>(&serves, timeout).await.expect("it is answered");
             assert_eq!(founder.served().borrow()[&member.id()].is_empty(), is_refused);
             let warning = founder.warning(member.id());
-            assert_eq!(warning.is_some_and(|text| text.contains("before 0.5.0")), is_refused);
-            service["ports"] = serde_json::json!([[80, 80]]);
+            assert_eq!(warning.is_some_and(|text| text.contains("before 0.6.0")), is_refused);
+            assert_eq!(founder.voters().len(), 2, "without its vote it would publish alone");
         }
     });
 }

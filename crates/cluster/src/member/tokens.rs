@@ -28,12 +28,12 @@ impl Member {
         let peer_key = link.peer();
         let is_for_us = route.cluster == self.cluster_id() && route.to == self.id();
         let has_member_key = self.has_member(|id, machine| (id, machine) == (route.from, peer_key));
-        if is_for_us && has_member_key && !self.is_evicted(peer_key) {
-            match link.token() {
-                Some(token) if self.accepts_token(route.from, token) => return Caller::Member,
-                Some(_) => {}
-                None => self.warn_of_old_release(route.from),
-            }
+        if is_for_us
+            && has_member_key
+            && !self.is_evicted(peer_key)
+            && link.token().is_some_and(|token| self.accepts_token(route.from, token))
+        {
+            return Caller::Member;
         }
         self.caller_by_key(peer_key)
     }

@@ -42,7 +42,7 @@ pub(crate) struct VaultReport {
     pub(crate) is_locked: bool,
     /// Whether the node stores the keys of a service unencrypted, so that they cannot be locked.
     pub(crate) has_plain_keys: bool,
-    /// Whether `disk` has a failed write. Release 0.5.0 requires this field.
+    /// Whether `disk` has a failed write. Release 0.6.0 requires this field.
     pub(crate) has_files_left: bool,
     /// The latest time of any grant, eviction or command that the node has recorded.
     pub(crate) latest_ms: u64,
@@ -144,7 +144,7 @@ pub(crate) struct VaultKeyRequest {
     /// than its own.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) takes_credentials: BTreeSet<String>,
-    /// Always `true`. Without it, release 0.5.0 sends no keys that are marked `is_memory_only`.
+    /// Always `true`. Release 0.6.0 requires this field.
     pub(crate) obeys_memory_only: bool,
 }
 

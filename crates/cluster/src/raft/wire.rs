@@ -1,5 +1,5 @@
 //! Raft's requests and answers as they are sent between members. Where `openraft` has no serde type
-//! with the encoding of release 0.5.0, the type is ours.
+//! with the encoding of release 0.6.0, the type is ours.
 
 use openraft::raft::{
     AppendEntriesRequest, AppendError, AppendResult, TransferLeaderRequest, VoteRequest,

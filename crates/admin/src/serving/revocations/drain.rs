@@ -62,7 +62,7 @@ impl OldProcess {
         match self.send_blocking(&Revocation::Drain(command.clone())) {
             Ok(_) => {}
             Err(Unreached::Connection(_)) => self.send_unanswered(command),
-            Err(Unreached::EarlierRelease) => return self.has_ended(),
+            Err(Unreached::Refused) => return self.has_ended(),
         }
         let deadline = clock::now() + Duration::from_secs(limits::REVOCATION_SECONDS_MAX);
         while self.is_connected() && clock::now() < deadline {

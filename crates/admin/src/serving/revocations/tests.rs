@@ -31,12 +31,6 @@ fn close(old: &Arc<OldProcess>) -> Result<bool, Unreached> {
 }
 
 #[test]
-fn a_release_that_lacks_the_line_is_not_reached() {
-    let (old, _end) = connect(r#"{"error":"unknown variant `revocations`"}"#);
-    assert_eq!(close(&old), Err(Unreached::EarlierRelease));
-}
-
-#[test]
 fn a_process_that_has_ended_has_no_circuit() {
     let (old, end) = connect(r#"{"next_serial":7}"#);
     assert!(old.is_connected() && old.next_serial() == 7);
@@ -57,7 +51,7 @@ fn a_late_answer_is_no_receipt_for_the_next_line() {
     assert!(old.is_connected() && !old.is_connected(), "the end is behind the answer");
 }
 
-/// The lines are those of the release a7d1c0d3, which may be the other process.
+/// The lines are those of the release 0.6.0, which may be the other process.
 #[test]
 fn the_lines_of_a_release_are_read_and_written_unchanged() {
     for line in [
@@ -89,7 +83,7 @@ fn the_commands_of_a_drain_keep_their_form() {
 }
 
 #[test]
-fn a_release_that_cannot_be_stopped_counts_as_holding_keys_until_it_has_ended() {
+fn a_process_that_refuses_to_stop_counts_as_holding_keys_until_it_has_ended() {
     let (old, mut end) = connect(r#"{"next_serial":7}"#);
     let mut refuse = || writeln!(end, r#"{{"error":"unknown line"}}"#).expect("it is open");
     refuse();

@@ -212,27 +212,13 @@ fn the_connection_lasts_until_one_of_the_two_has_ended() {
     });
 }
 
-#[test]
-fn an_older_process_offers_nothing_of_its_guards() {
-    let old = "{\"handover\":\"offered\",\"state_dir\":\"/state\"}";
-    let offered = HandoverTerms {
-        state_dir: "/state".into(),
-        creates: 0,
-        rest_ms: 0,
-        services: Vec::new(),
-        stands_by: true,
-    };
-    let answer: super::Reply = serde_json::from_str(old).expect("it is understood");
-    assert_eq!(answer, super::Reply::Offered { terms: offered, links: false });
-}
-
 /// Asserts that `line` is read as a `T`, and is written again as it was.
 pub(crate) fn assert_unchanged<T: Serialize + DeserializeOwned>(line: &str) {
     let message: T = serde_json::from_str(line).unwrap_or_else(|error| panic!("{line}: {error}"));
     assert_eq!(serde_json::to_string(&message).expect("a message is JSON"), line);
 }
 
-/// The lines are those of the release a7d1c0d3, which may be the other process.
+/// The lines are those of the release 0.6.0, which may be the other process.
 #[test]
 fn the_lines_of_a_release_are_read_and_written_unchanged() {
     assert_unchanged::<SuccessorRequest>(TAKE.trim_end());

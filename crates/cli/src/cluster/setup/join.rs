@@ -96,8 +96,8 @@ fn read_settings(ticket: &Ticket) -> anyhow::Result<NodeSettings> {
         "--listen needs a ticket that grants keys; make one with --grant and --for"
     );
     let settings = ticket.settings.clone().context(
-        "the ticket has no settings: its node runs a release before 0.5.0, or they are too \
-         long; configure this node by hand, and join without --listen",
+        "the ticket has no settings, as when they are too long; configure this node by hand, and \
+         join without --listen",
     )?;
     // The parser's message would quote the ticket.
     serde_json::from_value(settings)

@@ -510,7 +510,7 @@ impl VaultState {
                 record.note_unlock(unlock);
             }
         }
-        record.keep_unlifted_locks(unlocked_ms, report.lifted.as_ref());
+        record.keep_unlifted_locks(unlocked_ms, report.lifted.iter().flatten().copied());
         record.note_strict(machine, report.is_strict);
         // `logged` is the time of the machine's last hand-over that this node has logged.
         let logged = record.logged.entry(machine).or_default();

@@ -77,21 +77,17 @@ impl VaultRecord {
     }
 
     /// Keeps the locks that the unlocks of a report have not lifted. `before_ms` is the last unlock
-    /// before that report. A report without the list `lifted` is of a node that goes by the
-    /// timestamps alone.
+    /// before that report.
     ///
     /// A wipe is kept as `vault lock --all`, since the unlock may really have come after it.
     pub(super) fn keep_unlifted_locks(
         &mut self,
         before_ms: Option<u64>,
-        lifted: Option<&BTreeSet<u64>>,
+        lifted: impl IntoIterator<Item = u64>,
     ) {
         let Some(unlock_ms) = self.commands.last_unlock_ms() else { return };
         let is_overtaken = |at_ms: &u64| Some(*at_ms) > before_ms && *at_ms <= unlock_ms;
-        match lifted {
-            Some(lifted) => self.note_lifted(lifted.iter().copied()),
-            None => self.note_lifted(self.locks_ms().filter(is_overtaken)),
-        }
+        self.note_lifted(lifted);
         if self.locked_ms <= before_ms {
             return;
         }

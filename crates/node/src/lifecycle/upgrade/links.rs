@@ -51,7 +51,7 @@ pub(super) struct BorrowedLinks {
 ///
 /// This process can check a link only after the old process has offered it. If a link is unusable,
 /// this process ends the dialogue. It then begins a second dialogue, in which it sends the reason
-/// in place of its link settings. An old process of any release finds that those settings differ
+/// in place of its link settings. The old process finds that those settings differ
 /// from its own, and so rations its circuits before a guard sees a second link.
 pub(super) fn find_old_process(
     path: &Path,

@@ -336,7 +336,7 @@ impl World {
     /// while the answer may still come.
     fn ask_old_process(&mut self, id: usize, number: u8, times_out: bool) -> Option<bool> {
         let is_first_call = !std::mem::replace(&mut self.processes[id].has_asked, true);
-        // An earlier release does not ask.
+        // The request to keep the streams may not arrive.
         let asks_to_keep = !self.one_in(4);
         let old = self.processes[id].old.expect("only a new process asks");
         let old = &mut self.processes[old];
