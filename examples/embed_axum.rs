@@ -31,6 +31,7 @@ use rustbalance::{
     PortConfig, PortTarget, RedactingWriter, Running, ServiceBuilder,
 };
 use tokio::io::{AsyncBufReadExt as _, BufReader};
+use tokio::task::spawn_blocking;
 
 #[global_allocator]
 static ALLOCATOR: System = System;
@@ -63,7 +64,7 @@ async fn main() -> Result<()> {
     let mut handlers = Handlers::default();
     let listener = OnionListener::from(handlers.add("shop", 256));
     let launch = Launch::new_full(config).handlers(handlers);
-    let running = launch.spawn(|notice| tracing::info!("{notice}"))?;
+    let running = spawn_blocking(|| launch.spawn(|notice| tracing::info!("{notice}"))).await??;
 
     let router = Router::new().route("/", get(page));
     let service = router.into_make_service_with_connect_info::<OnionPeer>();
@@ -71,7 +72,7 @@ async fn main() -> Result<()> {
     wait_until_ready(&running).await?;
     run_commands(&running).await?;
     running.drain();
-    tokio::task::spawn_blocking(move || running.join()).await?;
+    spawn_blocking(move || running.join()).await?;
     serving.abort();
     Ok(())
 }

@@ -31,6 +31,7 @@ use rustbalance::{
 };
 use tokio::io::{AsyncBufReadExt as _, BufReader, Lines, Stdin};
 use tokio::sync::Semaphore;
+use tokio::task::spawn_blocking;
 
 type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 type Input = Lines<BufReader<Stdin>>;
@@ -51,7 +52,7 @@ async fn main() -> Result<()> {
     if let Some(key) = read_key(&mut input).await? {
         launch = launch.key(SERVICE, key);
     }
-    let running = launch.spawn(|notice| eprintln!("{notice}"))?;
+    let running = spawn_blocking(|| launch.spawn(|notice| eprintln!("{notice}"))).await??;
     println!("identity {}", running.node_identity().await?);
     tokio::spawn(print_events(running.clone()));
     tokio::spawn(read_commands(running.clone(), input));

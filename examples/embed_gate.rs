@@ -28,6 +28,7 @@ use rustbalance::{
     OnionOrigin, PortBuilder, Running, ServiceBuilder, Verdict,
 };
 use tokio::io::{AsyncBufReadExt as _, BufReader};
+use tokio::task::spawn_blocking;
 
 /// Requests that a circuit may send to the gate before it is banned.
 const REQUESTS_MAX: u32 = 3;
@@ -47,7 +48,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let file = std::env::args_os().nth(1).ok_or("usage: embed_gate CONFIG.toml")?;
     let (handlers, inboxes) = Inboxes::new();
     let launch = Launch::new_full(FullConfig::load(file.as_ref())?).handlers(handlers);
-    let running = launch.spawn(|notice| eprintln!("{notice}"))?;
+    let running = spawn_blocking(|| launch.spawn(|notice| eprintln!("{notice}"))).await??;
     inboxes.serve(running.clone());
 
     println!("panic = {:?}", if cfg!(panic = "abort") { "abort" } else { "unwind" });

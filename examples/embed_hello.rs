@@ -7,6 +7,7 @@
 
 use axum::{Router, routing::get};
 use rustbalance::{ConfigBuilder, Handlers, Launch, OnionListener, PortBuilder, ServiceBuilder};
+use tokio::task::spawn_blocking;
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
@@ -23,7 +24,7 @@ async fn main() -> anyhow::Result<()> {
     let service = ServiceBuilder::new("main").port(PortBuilder::new(80).handler("app"));
     let config = ConfigBuilder::new(state_dir).service(service).arti(arti.parse()?).build_full()?;
     let launch = Launch::new_full(config).handlers(handlers);
-    let running = launch.spawn(|notice| eprintln!("{notice}"))?;
+    let running = spawn_blocking(|| launch.spawn(|notice| eprintln!("{notice}"))).await??;
     println!("http://{}/", running.onions()[0]);
 
     let router = Router::new().route("/", get(|| async { "Hello\n" }));

@@ -15,6 +15,7 @@
 //! ```no_run
 //! use rustbalance::{ConfigBuilder, Handlers, Launch, PortBuilder, ServiceBuilder};
 //! use tokio::io::AsyncWriteExt as _;
+//! use tokio::task::spawn_blocking;
 //!
 //! # async fn serve() -> Result<(), Box<dyn std::error::Error>> {
 //! // Port 80 goes to this program, port 22 to a socket.
@@ -26,7 +27,8 @@
 //! let mut inbox = handlers.add("app", 256);
 //!
 //! let launch = Launch::new_full(config).handlers(handlers);
-//! let running = launch.spawn(|notice| eprintln!("{notice}"))?;
+//! // `spawn` blocks while it reads files.
+//! let running = spawn_blocking(|| launch.spawn(|notice| eprintln!("{notice}"))).await??;
 //! if running.ready().await {
 //!     println!("{}", running.onions()[0]);
 //! }

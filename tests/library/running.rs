@@ -3,6 +3,8 @@
 mod commands;
 mod host;
 mod memory_key;
+mod ports;
+mod upgrade;
 mod without_tor;
 
 use std::error::Error as _;

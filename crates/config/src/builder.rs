@@ -16,7 +16,7 @@ pub use self::cluster::ClusterBuilder;
 use crate::keys::{KEY_FROM_CLUSTER, LANES};
 use crate::limits::ADDED_SERVICES_DEFAULT;
 use crate::memory::MemoryMax;
-use crate::shown::word;
+use crate::shown::{whole_seconds, word};
 use crate::{ConfigError, FullConfig};
 
 /// Builds a [`FullConfig`] in code.
@@ -143,8 +143,7 @@ impl ConfigBuilder {
     /// the working directory.
     ///
     /// # Errors
-    /// [`ConfigError::Wrong`] with every problem. The line numbers refer to TOML text that is
-    /// generated internally, so identify a problem by [`Problem::key`](crate::Problem::key).
+    /// [`ConfigError::Wrong`] with every problem, each by its [key](crate::Problem::key).
     pub fn build_full(&self) -> Result<FullConfig, ConfigError> {
         let base = std::env::current_dir().unwrap_or_else(|_| PathBuf::from("/"));
         let mut tables = self.tables.clone();
@@ -286,11 +285,6 @@ fn path_text(path: &Path) -> String {
     path.to_string_lossy().into_owned()
 }
 
-/// Round a time up to whole seconds, so that a short time limit does not become 0.
-fn whole_seconds(time: Duration) -> i64 {
-    i64::try_from(time.as_nanos().div_ceil(1_000_000_000)).unwrap_or(i64::MAX)
-}
-
 /// Set `key` in the table `name` of `parent`, and keep that table's other keys. If `name` has a
 /// value that is no table, the value stays, and the check reports it.
 fn set_nested(parent: &mut Table, name: &str, key: &str, value: impl Into<Value>) {
@@ -414,5 +408,16 @@ mod tests {
         let wrong = ["backends[0]", "quque_max", "virtual"].map(|key| format!("{port}.{key}"));
         let [backends, queue, number] = &wrong;
         assert_eq!(keys, ["service[0].name", backends, queue, number]);
+    }
+
+    #[test]
+    fn no_problem_of_a_program_cites_a_line() {
+        let port = PortBuilder::new(80).set("hello", true);
+        let service = ServiceBuilder::new("a").key("a.key").port(port.clone()).port(port);
+        let config = ConfigBuilder::new("/srv").service(service.clone()).service(service);
+        let error = config.build_full().expect_err("a port, a name and a key are there twice");
+        let lines = Vec::from_iter(error.problems().iter().map(|problem| problem.line));
+        assert_eq!(lines, [None; 4], "{error}");
+        assert!(!error.to_string().contains(" line "), "{error}");
     }
 }

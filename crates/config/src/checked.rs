@@ -30,7 +30,7 @@ mod remote;
 mod service;
 mod single_onion;
 
-pub use self::added::check_added;
+pub use self::added::{check_added, check_ports};
 pub use self::command_line::{Overrides, from_backends, with_overrides};
 pub use self::passwords::password_problems;
 

@@ -7,6 +7,7 @@
 
 use std::fmt::Write;
 
+use rustbalance_proxy::config::PortConfig;
 use rustbalance_types::redact::REDACTED;
 
 use crate::full::FullConfig;
@@ -75,14 +76,20 @@ fn write_service(
     }
     write_table::<RawClients>(service, out)?;
     write_table::<RawPow>(service, out)?;
-    for port in &service.ports {
+    write_ports(&service.ports, out)?;
+    service.settings.remotes.iter().try_for_each(|remote| write_table::<RawRemote>(remote, out))
+}
+
+/// Writes a `[[service.port]]` for each of `ports`.
+pub(crate) fn write_ports(ports: &[PortConfig], out: &mut String) -> std::fmt::Result {
+    for port in ports {
         write_table::<RawPort>(port, out)?;
         match &port.check {
             Some(check) => write_table::<RawCheck>(check, out)?,
             None => writeln!(out, "# no [service.port.check]: streams alone tell who is down")?,
         }
     }
-    service.settings.remotes.iter().try_for_each(|remote| write_table::<RawRemote>(remote, out))
+    Ok(())
 }
 
 fn write_table<T: RawTable>(table: &T::Checked, out: &mut String) -> std::fmt::Result {

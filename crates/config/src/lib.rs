@@ -48,7 +48,9 @@ mod tests;
 pub use rustbalance_policy::hydra::HydraConfig;
 pub use rustbalance_types::config_error as problem;
 
-pub use self::checked::{Overrides, check_added, from_backends, password_problems, with_overrides};
+pub use self::checked::{
+    Overrides, check_added, check_ports, from_backends, password_problems, with_overrides,
+};
 pub use self::daemon_links::{ProxyMissing, link_restriction, torrc_lines};
 pub use self::full::{FullConfig, trust_group};
 pub use self::problem::{ConfigError, Problem};

@@ -23,14 +23,14 @@ impl FullConfig {
     /// in it start at `base`.
     ///
     /// # Errors
-    /// [`ConfigError::Wrong`] with every problem. Line numbers refer to the value written as TOML.
+    /// [`ConfigError::Wrong`] with every problem, by its key and without a line.
     pub fn from_value(
         value: &impl serde::Serialize,
         base: &Path,
     ) -> Result<FullConfig, ConfigError> {
         let file = base.join("configuration of the program");
         match toml::to_string(value) {
-            Ok(text) => FullConfig::from_text(&text, &file),
+            Ok(text) => FullConfig::from_text(&text, &file).map_err(without_lines),
             Err(error) => {
                 let reason = format!("this cannot be written as TOML ({error})");
                 let problem = Problem::nowhere("", reason, "give tables, lists, texts and numbers");

@@ -60,4 +60,9 @@ impl ServiceConfig {
             link_route: LinkRoute::Direct,
         }
     }
+
+    /// Whether the service has this virtual port.
+    pub(crate) fn has_port(&self, port: u16) -> bool {
+        self.ports.iter().any(|range| (range.virtual_first..=range.virtual_last).contains(&port))
+    }
 }

@@ -70,8 +70,13 @@ impl From<&Path> for Shown {
 /// Prints whole seconds. A key with another unit must convert its duration to a number first.
 impl From<Duration> for Shown {
     fn from(duration: Duration) -> Shown {
-        Shown::from(duration.as_secs())
+        Shown::Value(whole_seconds(duration).to_string())
     }
+}
+
+/// Round a time up to whole seconds, so that a short time limit does not become 0.
+pub(crate) fn whole_seconds(time: Duration) -> i64 {
+    i64::try_from(time.as_nanos().div_ceil(1_000_000_000)).unwrap_or(i64::MAX)
 }
 
 /// Returns the word that stands for `value` in a configuration file. `words` pairs each allowed

@@ -300,8 +300,8 @@ fn a_port_has_a_number_that_is_free_and_something_behind_it() {
         format!("{one}[[service.port]]\nvirtual = {virtual_port}\nhello = true\n")
     };
     let key = "service[0].port[1].virtual";
-    assert!(problem(&again("85"), 6, key).contains("port 85 is taken by line 3"));
-    assert!(problem(&again("\"88-95\""), 6, key).contains("ports 88 to 90 are taken by line 3"));
+    assert!(problem(&again("85"), 6, key).contains("port 85 is taken by port[0]"));
+    assert!(problem(&again("\"88-95\""), 6, key).contains("ports 88 to 90 are taken by port[0]"));
     good(&again("91"));
 
     let nothing = problem("[[service]]\n[[service.port]]\nvirtual = 80\n", 2, "service[0].port[0]");
@@ -323,7 +323,7 @@ fn services_have_names_and_keys_of_their_own() {
     };
     good(&two("name = \"a\"\nkey = \"a.key\"", "name = \"b\"\nkey = \"b.key\""));
     let names = problem(&two("name = \"a\"", "name = \"a\""), 7, "service[1].name");
-    assert!(names.contains("the service of line 2 has the name \"a\" too"), "{names}");
+    assert!(names.contains("service[0] has the name \"a\" too"), "{names}");
     let names = problem(&two("", "name = \"main\""), 7, "service[1].name");
     assert!(names.contains("the name \"main\""), "{names}");
     let same =

@@ -11,7 +11,7 @@ pub(crate) mod reload_queue;
 mod services;
 #[cfg(feature = "cluster")]
 mod tickets;
-mod traffic;
+pub(crate) mod traffic;
 mod vault;
 
 use std::sync::Arc;
@@ -28,6 +28,7 @@ use rustbalance_types::clock::rfc3339;
 use rustbalance_types::log_book::{Entry, LevelRefused};
 
 use self::probes::ProbeQueue;
+use self::traffic::{TrafficCommands, VerdictIssuer};
 use crate::commands::reload_queue::{ReloadQueue, request_reload};
 use crate::keys::vault::on_own_thread;
 use crate::lifecycle::context::ProcessContext;
@@ -41,8 +42,7 @@ use crate::wiring::Components;
 /// Carries out the commands to this process.
 pub(crate) struct CommandRunner {
     process: Arc<ProcessContext>,
-    /// The connection to the old process of an upgrade, kept after that process has ended.
-    old_process: Option<Arc<OldProcess>>,
+    pub(crate) traffic: Arc<TrafficCommands>,
     probes: ProbeQueue,
     reloads: ReloadQueue,
 }
@@ -50,7 +50,7 @@ pub(crate) struct CommandRunner {
 impl Administered for CommandRunner {
     fn status(&self) -> FullStatus {
         let mut status = full_status(&self.process.components);
-        status.old_process = self.running_old_process().is_some();
+        status.old_process = self.traffic.running_old_process().is_some();
         status
     }
 
@@ -76,11 +76,12 @@ impl Administered for CommandRunner {
 impl CommandRunner {
     pub(crate) fn new(
         process: &Arc<ProcessContext>,
-        old_process: Option<Arc<OldProcess>>,
+        old_process: Option<&Arc<OldProcess>>,
         reloads: ReloadQueue,
     ) -> CommandRunner {
         let probes = ProbeQueue::default();
-        CommandRunner { process: Arc::clone(process), old_process, probes, reloads }
+        let traffic = Arc::new(TrafficCommands::new(process, old_process));
+        CommandRunner { process: Arc::clone(process), traffic, probes, reloads }
     }
 
     /// Makes the requested probes, for as long as the future is polled. Call it once.
@@ -96,6 +97,7 @@ impl CommandRunner {
     async fn dispatch(&self, command: AdminCommand) {
         let Components { registry, turbo, hydra, added, vault, cluster, .. } =
             &self.process.components;
+        let traffic = &self.traffic;
         match command {
             AdminCommand::Reload((), reply) => reply.send(request_reload(&self.reloads).await),
             AdminCommand::LogLevel(directives, reply) => reply.send(self.log_level(directives)),
@@ -105,14 +107,23 @@ impl CommandRunner {
             AdminCommand::Probe(request, reply) => reply.send(self.probes.request(request).await),
             AdminCommand::Turbo(command, reply) => reply.send(turbo.command(command)),
             AdminCommand::Swap(request, reply) => reply.send(hydra.swap(registry, &request)),
-            AdminCommand::Backend(request, reply) => reply.send(self.backend(request).await),
-            AdminCommand::Admission(request, reply) => reply.send(self.admission(request).await),
+            AdminCommand::Backend(request, reply) => {
+                reply.send(blocking(traffic, |traffic| traffic.backend(request)).await);
+            }
+            AdminCommand::Admission(request, reply) => {
+                reply.send(blocking(traffic, |traffic| traffic.admission(request)).await);
+            }
             AdminCommand::ListCircuits(count, reply) => {
                 reply.send(Ok(circuits::busiest(registry, count.into())))
             }
-            AdminCommand::SetVerdict(request, reply) => reply.send(self.set_verdict(request).await),
+            AdminCommand::SetVerdict(request, reply) => {
+                let issuer = VerdictIssuer::Operator;
+                reply.send(
+                    blocking(traffic, move |traffic| traffic.set_verdict(request, issuer)).await,
+                );
+            }
             AdminCommand::CloseCircuit(circuit, reply) => {
-                reply.send(self.close_circuit(circuit).await)
+                reply.send(traffic.close_circuit(circuit).await)
             }
             AdminCommand::Clients(command, reply) => reply.send(self.clients(command).await),
             AdminCommand::AddService(request, reply) => {
@@ -165,7 +176,7 @@ impl CommandRunner {
         });
         let mut answer = work.await?;
         let Some(name) = removed else { return Ok(answer) };
-        if let Some(old_process) = self.running_old_process() {
+        if let Some(old_process) = self.traffic.running_old_process() {
             send_clients(old_process, registry, &answer.onion).await.map_err(|error| {
                 let text = format!(
                     "the client is removed in this process, but {error}; it can serve the client \
@@ -186,11 +197,6 @@ impl CommandRunner {
             return Err(AdminError::new(AdminErrorKind::Key, text));
         }
         Ok(answer)
-    }
-
-    /// Returns the connection to the old process of an upgrade, while that process runs.
-    fn running_old_process(&self) -> Option<Arc<OldProcess>> {
-        self.old_process.clone().filter(|_| self.process.lifecycle.state().is_beside_old_process())
     }
 }
 

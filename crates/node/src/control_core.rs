@@ -40,6 +40,7 @@ use self::services::{ServiceRunner, fetch_remotes};
 use crate::admin_handler::AdminHandler;
 use crate::commands::CommandRunner;
 use crate::commands::reload_queue::ReloadQueue;
+use crate::commands::traffic::TrafficCommands;
 use crate::lifecycle::context::ProcessContext;
 use crate::lifecycle::machine::LifecycleMachine;
 use crate::lifecycle::start;
@@ -59,22 +60,23 @@ pub(crate) struct ControlCore {
 }
 
 impl ControlCore {
-    /// Start the thread. `predecessor` is the old process of an upgrade.
+    /// Start the thread. `predecessor` is the old process of an upgrade. Also returns the commands
+    /// that other threads may give directly.
     pub(crate) fn spawn(
         process: ProcessContext,
         predecessor: Option<Predecessor>,
         reloads: ReloadQueue,
         calls: CallReceiver,
-    ) -> std::io::Result<JoinHandle<()>> {
+    ) -> std::io::Result<(JoinHandle<()>, Arc<TrafficCommands>)> {
         let process = Arc::new(process);
         let take_over = predecessor.as_ref().map(|old| TakeOver::connect(old, &process));
         let old_process = take_over.as_ref().map(|take_over| Arc::clone(&take_over.old_process));
-        let commands = Arc::new(CommandRunner::new(&process, old_process.clone(), reloads));
+        let commands = Arc::new(CommandRunner::new(&process, old_process.as_ref(), reloads));
+        let traffic = Arc::clone(&commands.traffic);
         let admin_handler = AdminHandler::new(&process, &commands, old_process);
         let core = ControlCore { process, commands, admin_handler, take_over };
-        std::thread::Builder::new()
-            .name("control".to_owned())
-            .spawn(move || core.run(predecessor, calls))
+        let thread = std::thread::Builder::new().name("control".to_owned());
+        Ok((thread.spawn(move || core.run(predecessor, calls))?, traffic))
     }
 
     fn run(self, predecessor: Option<Predecessor>, calls: CallReceiver) {

@@ -11,9 +11,12 @@ mod states;
 
 use std::collections::VecDeque;
 use std::fmt;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
+use futures::stream::{self, Stream, StreamExt as _};
 use rustbalance_status::{FullStatus, RouletteLevel};
 use rustbalance_types::sync::Mutex;
 use tokio::sync::broadcast::error::RecvError;
@@ -23,14 +26,18 @@ pub use self::event::Event;
 use self::states::EventStates;
 use crate::limits::{EVENTS_POLL_MS, EVENTS_WAITING_MAX};
 
-/// A reader of [`Event`]s, from [`Running::events`](crate::Running::events).
+/// A reader of [`Event`]s, from [`Running::events`](crate::Running::events). It is a
+/// [`Stream`].
 ///
 /// The first events describe the present state, with the cluster's recent draws and swaps. Each
 /// later event is a change. States are compared twice a second, so a shorter one may pass unseen.
 ///
 /// The services never wait for a reader. One that falls 1,024 events behind gets
 /// [`Event::Lagged`], and then the present state again.
-pub struct Events {
+pub struct Events(Pin<Box<dyn Stream<Item = Event> + Send + Sync>>);
+
+/// The place of one reader in the events.
+struct EventCursor {
     source: Arc<EventSource>,
     /// The rest of the state at the time when `changes` began.
     present: VecDeque<Event>,
@@ -59,6 +66,20 @@ impl Events {
     /// Wait for the next event; `None` once the services have ended. Cancel safe, and works on any
     /// runtime.
     pub async fn next(&mut self) -> Option<Event> {
+        self.0.next().await
+    }
+}
+
+impl Stream for Events {
+    type Item = Event;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Event>> {
+        self.0.as_mut().poll_next(cx)
+    }
+}
+
+impl EventCursor {
+    async fn next(&mut self) -> Option<Event> {
         if let Some(event) = self.present.pop_front() {
             return Some(event);
         }
@@ -66,7 +87,7 @@ impl Events {
             Ok(event) => Some(event),
             Err(RecvError::Lagged(overwritten)) => {
                 let missed = overwritten + self.changes.len() as u64;
-                *self = self.source.subscribe();
+                *self = self.source.cursor();
                 Some(Event::Lagged { missed })
             }
             Err(RecvError::Closed) => None,
@@ -82,6 +103,11 @@ impl fmt::Debug for Events {
 
 impl EventSource {
     pub(crate) fn subscribe(self: &Arc<Self>) -> Events {
+        let next = |mut cursor: EventCursor| async move { Some((cursor.next().await?, cursor)) };
+        Events(Box::pin(stream::unfold(self.cursor(), next).fuse()))
+    }
+
+    fn cursor(self: &Arc<Self>) -> EventCursor {
         let mut channel = self.channel.lock();
         let mut present = VecDeque::new();
         let changes = match &*channel {
@@ -97,7 +123,7 @@ impl EventSource {
             }
             EventChannel::Closed => broadcast::channel(1).1,
         };
-        Events { source: Arc::clone(self), present, changes }
+        EventCursor { source: Arc::clone(self), present, changes }
     }
 
     /// Sends the changes of `status` whenever there is a reader. Never returns.

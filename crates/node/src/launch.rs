@@ -147,10 +147,12 @@ impl Launch {
 
     /// Check the configuration against this machine, and start the threads.
     ///
-    /// Returns before anything is published: await [`Running::ready`] for that. Blocks while it
-    /// reads files and opens sealed keys. A service without a key gets a new one, unless the
-    /// configuration names the key's file or the machine is a member of a cluster. `notify`
-    /// receives each [`Notice`] before this returns.
+    /// Returns before anything is published: await [`Running::ready`] for that. A service
+    /// without a key gets a new one, unless the configuration names the key's file or the machine
+    /// is a member of a cluster. `notify` receives each [`Notice`] before this returns.
+    ///
+    /// Blocks while it reads files, and for about a second for each sealed key. In async code, call
+    /// it through `tokio::task::spawn_blocking`.
     ///
     /// # Errors
     /// [`Error`]; no service runs then. The checks of the configuration come before the first
@@ -186,7 +188,7 @@ impl Launch {
     /// the [`TestClient`] opens streams in place of real clients.
     ///
     /// Every service counts as published at once, and no running process is taken over. The state
-    /// directory is used as always, so give the test a temporary one.
+    /// directory is used as always, so give the test a temporary one. Blocks as `spawn` does.
     ///
     /// # Errors
     /// As [`Launch::spawn`].

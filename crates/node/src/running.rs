@@ -11,10 +11,9 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use crate::traffic::admission;
-use crate::traffic::circuits;
+use futures::FutureExt as _;
 use rustbalance_admin::traffic::AdmissionRequest;
-use rustbalance_admin::{AdminCommand, Responder, TurboCommand};
+use rustbalance_admin::{AdminCommand, Responder, TurboCommand, VerdictRequest};
 use rustbalance_config::{FullConfig, restart};
 use rustbalance_proxy::config::{PortConfig, Verdict};
 use rustbalance_runtime as runtime;
@@ -24,6 +23,7 @@ use rustbalance_types::sync::Mutex;
 use tokio::sync::watch;
 
 use crate::commands::reload_queue::ReloadQueue;
+use crate::commands::traffic::{TrafficCommands, VerdictIssuer};
 use crate::control_core::ControlCore;
 use crate::control_core::calls::{self, CallSender};
 use crate::error::Error;
@@ -46,13 +46,19 @@ use crate::wiring::Components;
 /// A clone is cheap and controls the same services, so the handle can be an axum router's state.
 /// Its methods can be called from any thread. To end without cutting streams, call
 /// [`Running::drain`], await [`Running::ended`], and call [`Running::join`]. Dropping the last
-/// clone stops the services at once, and blocks until their threads have ended.
+/// clone stops the services at once.
+///
+/// # Blocking
+/// A method that may wait for a disk, a reload or another process is async, or says "Blocks". In
+/// async code, call the latter through `tokio::task::spawn_blocking`. Dropping the last clone
+/// blocks too, until the threads have ended; after [`Running::ended`] they have.
 #[derive(Clone)]
 pub struct Running {
     /// Comes first, so that the last clone stops the threads before it drops the components.
     control: Arc<ControlThread>,
     pub(crate) components: Arc<Components>,
     pub(crate) calls: CallSender,
+    traffic: Arc<TrafficCommands>,
 }
 
 /// Stops the control core when it is dropped.
@@ -78,10 +84,11 @@ impl Running {
         let started_with = Arc::clone(&process.config);
         let components = Arc::new(process.components.clone());
         let (calls, receiver) = calls::queue();
-        let thread = ControlCore::spawn(process, predecessor, reloads, receiver);
-        let thread = Mutex::new(Some(thread.map_err(StartError::Thread)?));
+        let spawned = ControlCore::spawn(process, predecessor, reloads, receiver);
+        let (thread, traffic) = spawned.map_err(StartError::Thread)?;
+        let thread = Mutex::new(Some(thread));
         let control = Arc::new(ControlThread { progress, lifecycle, started_with, thread });
-        Ok(Running { control, components, calls })
+        Ok(Running { control, components, calls, traffic })
     }
 
     /// A receiver of the current [`Progress`]. Its `changed` and `wait_for` await the next update.
@@ -120,8 +127,11 @@ impl Running {
     }
 
     /// A snapshot of all states and counters, as `rustbalance status --json` prints it.
+    /// Blocks while it reads `/proc`, and asks the disk for its free space.
     pub fn full_status(&self) -> FullStatus {
-        full_status(&self.components)
+        let mut status = full_status(&self.components);
+        status.old_process = self.traffic.running_old_process().is_some();
+        status
     }
 
     /// Returns a reader of the services' and the cluster's [`Event`](crate::Event)s. Its first
@@ -169,9 +179,9 @@ impl Running {
     /// Change the number of instances (sets of introduction points and circuits), as `rustbalance
     /// turbo` does.
     ///
-    /// Returns the new target at once; [`Running::full_status`] shows the progress. The choice is
-    /// stored in the state directory, and holds until [`TurboCommand::Reset`], or until a
-    /// configuration with another `[turbo]` is [applied](Running::reconfigure).
+    /// Blocks while it stores the choice, and returns the new target; [`Running::full_status`]
+    /// shows the progress. The choice holds until [`TurboCommand::Reset`], or until a configuration
+    /// with another `[turbo]` is [applied](Running::reconfigure).
     ///
     /// # Errors
     /// If the number is out of bounds or cannot change now; nothing has changed then.
@@ -185,26 +195,28 @@ impl Running {
     /// configuration. For a service from [`Running::add_service`], the next upgrade restores the
     /// ports with which it was added.
     ///
+    /// Blocks while a reload is under way, and while it checks the paths of backends.
+    ///
     /// # Errors
-    /// If there is no such service; nothing has changed then.
+    /// If there is no such service, or [`Running::reconfigure`] would refuse these ports, or any
+    /// change now; nothing has changed then.
     pub fn set_ports(&self, service: &str, ports: Vec<PortConfig>) -> Result<(), Error> {
-        // After a reload, several generations of a service may share one proxy.
-        let services = self.components.registry.one_per_proxy(|shared| shared.name() == service);
-        if services.is_empty() {
-            return Err(Error::config(vec![format!("there is no service {service:?}")]));
-        }
-        services.iter().for_each(|shared| shared.proxy.set_ports(ports.clone()));
-        Ok(())
+        self.components.set_ports(service, &ports)
     }
 
     /// Classify a client's circuit as normal, preferred or banned. This verdict selects the
-    /// backends for the circuit's new streams, or refuses these streams. The verdict ends with the
-    /// circuit, or after `lifetime`.
+    /// backends for the circuit's new streams, or refuses these streams. It ends with the circuit,
+    /// or after `lifetime`, which is cut to one day. Unlike `rustbalance circuit ban`, a ban spares
+    /// the open streams, so that a handler can still answer; [`Running::close_circuit`] ends them.
     ///
-    /// Returns `false` if the circuit is not open, or if the limit of banned circuits is reached.
+    /// Blocks only while the old process of an upgrade runs, and may have the circuit: until that
+    /// process has answered, for at most 5 s.
+    ///
+    /// Returns `false` if the circuit is not open, the limit of banned circuits is reached, or that
+    /// process has not answered.
     pub fn set_verdict(&self, circuit: CircuitId, verdict: Verdict, lifetime: Duration) -> bool {
-        let Components { registry, listeners, .. } = &*self.components;
-        circuits::set_verdict(registry, listeners, circuit, verdict, lifetime) > 0
+        let request = VerdictRequest { circuit, verdict, lifetime };
+        matches!(self.traffic.set_verdict(request, VerdictIssuer::Program), Ok(Some(_)))
     }
 
     /// Admit at most `rate` new clients a second to `service`, and make them solve a puzzle of at
@@ -212,7 +224,10 @@ impl Running {
     /// is under attack. Open circuits go on.
     ///
     /// The call never loosens: each earlier call holds until its own end. The rate is that of this
-    /// process alone. The call waits for a reload that is under way.
+    /// process alone.
+    ///
+    /// Blocks while a reload is under way, and for at most 5 s until the old process of an upgrade
+    /// has the limits too.
     ///
     /// # Errors
     /// [`ErrorKind::Config`](crate::ErrorKind) if there is no such service with proof of work, or
@@ -230,7 +245,7 @@ impl Running {
         self.command_admission(service, Some(limits))
     }
 
-    /// End the limits of [`Running::tighten_admission`] before their time.
+    /// End the limits of [`Running::tighten_admission`] before their time. Blocks as that does.
     ///
     /// # Errors
     /// As [`Running::tighten_admission`].
@@ -243,20 +258,18 @@ impl Running {
         service: &str,
         limits: Option<AdmissionLimits>,
     ) -> Result<(), Error> {
-        self.control.lifecycle.check_in_charge()?;
-        let Components { registry, change_lock, .. } = &*self.components;
-        let request = AdmissionRequest { service: Some(service.to_owned()), limits };
-        admission::command(registry, change_lock, &request)?;
+        self.traffic.admission(AdmissionRequest { service: Some(service.to_owned()), limits })?;
         Ok(())
     }
 
-    /// Close a client's circuit and its streams; `false` if it is not open.
+    /// Close a client's circuit and its streams, also in the old process of an upgrade; `false` if
+    /// it is not open, or that process has not answered.
     ///
     /// A backend learns the circuit's id from `HandlerStream::circuit_id` or from a PROXY header.
     /// For a circuit of a managed C tor daemon, the future waits up to 3 s for the daemon's answer,
     /// and needs a Tokio runtime.
     pub fn close_circuit(&self, circuit: CircuitId) -> impl Future<Output = bool> + Send + use<> {
-        circuits::close(&self.components.registry, &self.components.listeners, circuit)
+        self.traffic.close_circuit(circuit).map(|closed| matches!(closed, Ok(Some(_))))
     }
 
     /// The names of the configured services, oldest first, without those that drain.
@@ -269,7 +282,8 @@ impl Running {
     ///
     /// Returns before the service is published: await [`AddedService::reachable`]. The service's
     /// key is never written to disk. The service survives [`Running::reconfigure`] and an upgrade,
-    /// but not a restart. [`Progress`] ignores added services.
+    /// but not a restart. [`Progress`] ignores added services. Blocks while it makes the service's
+    /// directory.
     ///
     /// # Errors
     /// If the settings, the name or the key are refused, or the process is ending or being
@@ -279,6 +293,7 @@ impl Running {
     }
 
     /// Remove an added service, by its name or address. Open streams are served for the drain time.
+    /// Blocks while it erases the service's introduction points.
     ///
     /// # Errors
     /// If there is no such added service, or the process is ending or being upgraded.
@@ -331,7 +346,7 @@ impl Running {
         self.control.lifecycle.update(LifecycleMachine::stop);
     }
 
-    /// Block until every thread has ended. Does not itself end the services: call
+    /// Blocks until every thread has ended. Does not itself end the services: call
     /// [`Running::drain`] or [`Running::stop`] first.
     pub fn join(self) {
         self.control.join();
@@ -373,5 +388,33 @@ impl Drop for ControlThread {
     fn drop(&mut self) {
         self.lifecycle.update(LifecycleMachine::stop);
         self.join();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    /// The synchronous methods that wait for nothing.
+    const PROMPT: [&str; 7] =
+        ["progress", "onions", "events", "services", "added_services", "drain", "stop"];
+
+    #[test]
+    fn each_method_is_async_or_prompt_or_says_that_it_blocks() {
+        let sources = concat!(
+            include_str!("running.rs"),
+            include_str!("running/clients.rs"),
+            include_str!("running/cluster.rs"),
+            include_str!("running/keys.rs"),
+        );
+        let mut silent = Vec::new();
+        let mut says_blocks = false;
+        for line in sources.lines().map(str::trim) {
+            if let Some(method) = line.strip_prefix("pub fn ")
+                && !(says_blocks || method.contains("impl Future"))
+            {
+                silent.extend(method.split('(').next());
+            }
+            says_blocks = line.starts_with("///") && (says_blocks || line.contains("Blocks"));
+        }
+        assert_eq!(silent, PROMPT);
     }
 }

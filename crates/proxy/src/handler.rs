@@ -14,8 +14,9 @@ use std::collections::HashMap;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
+use futures::{Stream, StreamExt};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::mpsc;
 
@@ -108,7 +109,7 @@ impl AsyncWrite for HandlerStream {
     }
 }
 
-/// The streams that wait for one handler; [`Handlers::add`] returns it.
+/// The streams that wait for one handler; [`Handlers::add`] returns it. It is a [`Stream`].
 ///
 /// While the inbox is full, and after it is dropped, the handler counts as a backend that refuses:
 /// the port's next backend gets the stream, or the client is refused.
@@ -118,9 +119,17 @@ pub struct Inbox(mpsc::Receiver<HandlerStream>);
 impl Inbox {
     /// Wait for the next stream; `None` once the service has ended. Cancel safe.
     pub async fn next(&mut self) -> Option<HandlerStream> {
-        let mut stream = self.0.recv().await?;
-        stream.ends_on_drop = true;
-        Some(stream)
+        StreamExt::next(self).await
+    }
+}
+
+impl Stream for Inbox {
+    type Item = HandlerStream;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<HandlerStream>> {
+        let mut stream = ready!(self.0.poll_recv(cx));
+        stream.iter_mut().for_each(|stream| stream.ends_on_drop = true);
+        Poll::Ready(stream)
     }
 }
 

@@ -4,8 +4,9 @@ use std::io::ErrorKind::{ConnectionAborted, ConnectionRefused, NotFound};
 use std::net::TcpListener;
 use std::time::Duration;
 
-use futures::executor::block_on;
-use rustbalance::{CircuitId, Handlers, Launch, Verdict};
+use futures::StreamExt as _;
+use futures::executor::{block_on, block_on_stream};
+use rustbalance::{CircuitId, Event, Handlers, Launch, Verdict};
 use support::program::{NO_NETWORK, Place};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -59,4 +60,27 @@ fn chosen_circuits_reach_the_handler_and_can_be_banned_and_closed() {
     assert_eq!(connect("main", 80, 9).err(), Some(ConnectionAborted));
     relay.set_nonblocking(true).expect("the socket is open");
     assert!(relay.accept().is_err(), "the process has dialled");
+}
+
+/// With `StreamExt` in scope, the test above shows that the manual's calls of `next` still compile.
+#[test]
+fn the_inbox_and_the_events_are_streams_that_end_with_the_services() {
+    let place = Place::new();
+    super::configure(&place, "backends = ['handler:app']", "");
+    let mut handlers = Handlers::default();
+    let inbox = handlers.add("app", 8);
+    let launch = Launch::new_full(super::load(&place)).handlers(handlers);
+    let (running, client) = launch.spawn_without_tor(drop).expect("the file is right");
+    let mut events = block_on_stream(running.events());
+    assert!(events.any(|event| matches!(event, Event::Serving { .. })));
+
+    let mut circuits = block_on_stream(inbox.map(|stream| stream.circuit_id()));
+    let mut visitor = block_on(client.connect("main", 80, circuit(7))).expect("the port is served");
+    assert_eq!(circuits.next(), Some(circuit(7)));
+    assert_eq!(block_on(visitor.read(&mut [0])).ok(), Some(0));
+
+    drop((running, client));
+    assert_eq!(circuits.next(), None);
+    events.by_ref().for_each(drop);
+    assert_eq!(events.next(), None, "an ended stream can be polled again");
 }

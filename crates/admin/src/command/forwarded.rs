@@ -28,6 +28,9 @@ pub enum Revocation {
         verdict: Verdict,
         /// How long it holds.
         seconds: u64,
+        /// Whether a ban spares the open streams. Release 0.6.0 ends them anyway.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        spares_streams: bool,
     },
     /// Close a circuit.
     Close {

@@ -164,7 +164,8 @@ impl OldProcess {
         sent.unwrap_or_else(|error| Err(Unreached::Connection(error.to_string())))
     }
 
-    fn send_blocking(&self, revocation: &Revocation) -> Result<bool, Unreached> {
+    /// As [`OldProcess::send`], on the caller's thread.
+    pub fn send_blocking(&self, revocation: &Revocation) -> Result<bool, Unreached> {
         let mut failure = self.failure.lock();
         let (Some(stream), None) = (&self.stream, &*failure) else {
             return Err(failure.clone().unwrap_or(Unreached::Refused));

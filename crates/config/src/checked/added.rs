@@ -1,15 +1,18 @@
-//! Checks a service that is added while the process runs, as if it were a `[[service]]` of the
-//! configuration file.
+//! Checks a service that is added while the process runs, or the ports that a program gives to a
+//! service, as if they were in the configuration file.
 
 use std::path::Path;
 
+use rustbalance_proxy::config::PortConfig;
 use toml::{Table, Value};
 
 use super::{admin, arti};
+use crate::explain::write_ports;
 use crate::full::FullConfig;
 use crate::problem::{ConfigError, Problem, wrong_config};
 use crate::service::ServiceConfig;
 use crate::settings::DASHBOARD_SERVICE;
+use crate::shown::quoted;
 
 /// The configuration keys that an added service must not have. They would put its secret key or its
 /// address on a disk, or on another machine.
@@ -44,6 +47,29 @@ pub fn check_added(
     config.share_with(&mut service);
     service.intro_instances.get_or_insert(1);
     Ok(service)
+}
+
+/// Check `ports` as a reload would, if the file gave them to the service `name`. Returns a service
+/// that has only these ports.
+///
+/// # Errors
+/// [`ConfigError::Wrong`] with every problem.
+pub fn check_ports(
+    config: &FullConfig,
+    name: &str,
+    ports: &[PortConfig],
+) -> Result<ServiceConfig, ConfigError> {
+    let mut text = format!("[service]\nname = {}\n", quoted(name));
+    write_ports(ports, &mut text).expect("writing to a String cannot fail");
+    let file: Table = text.parse().expect("each value is written as TOML");
+    let table = file["service"].as_table().expect("the text begins with this table");
+    let base = Path::new(".");
+    let service = check_added(config, table, base)?;
+    let listens = config.listens.iter().filter(|listen| listen.service == name);
+    let mut needed = listens.filter_map(|listen| listen.virtual_port);
+    let Some(port) = needed.find(|port| !service.has_port(*port)) else { return Ok(service) };
+    let reason = format!("a [[listen]] leads to port {port}");
+    Err(wrong_config(base, vec![Problem::nowhere("port", reason, "keep that port")]))
 }
 
 /// Returns the conflicts between `service` and the tables `[admin]`, `[control]` and `[arti]`.

@@ -200,18 +200,16 @@ fn check_services(raw: &RawConfig, checker: &mut Checker<'_>) -> Option<Vec<Serv
     }
     let services: Vec<_> =
         raw.services.iter().map(|service| check_service(service, checker)).collect();
-    let mut line_of_name = HashMap::new();
-    let mut line_of_key = HashMap::new();
+    let mut index_of_name = HashMap::new();
+    let mut index_of_key = HashMap::new();
     let mut name_of_file = HashMap::new();
-    for (raw_service, service) in raw.services.iter().zip(&services) {
+    for (index, (raw_service, service)) in raw.services.iter().zip(&services).enumerate() {
         let Some(service) = service else { continue };
         let place =
             raw_service.name.as_ref().map_or(raw_service.place.clone(), |name| name.with(()));
-        if let Some(line) = line_of_name.insert(service.settings.name.clone(), place.line) {
-            let reason = format!(
-                "the service of line {line} has the name \"{}\" too",
-                service.settings.name
-            );
+        if let Some(earlier) = index_of_name.insert(&service.settings.name, index) {
+            let reason =
+                format!("service[{earlier}] has the name \"{}\" too", service.settings.name);
             checker.problems.push(place.problem(reason, "give each service a name of its own"));
         }
         if let (Some(entry), Some(path)) = (&raw_service.hostname_file, &service.hostname_file)
@@ -223,8 +221,8 @@ fn check_services(raw: &RawConfig, checker: &mut Checker<'_>) -> Option<Vec<Serv
         let (Some(entry), Some(path)) = (&raw_service.key, &service.key_path) else { continue };
         // Canonicalizing detects two paths to the same file, if the file exists.
         let path = path.canonicalize().unwrap_or_else(|_| path.clone());
-        if let Some(line) = line_of_key.insert(path, entry.line) {
-            let reason = format!("the service of line {line} has this key too");
+        if let Some(earlier) = index_of_key.insert(path, index) {
+            let reason = format!("service[{earlier}] has this key too");
             checker.problems.push(entry.problem(reason, "give each service a key of its own"));
         }
     }

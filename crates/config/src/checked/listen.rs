@@ -46,12 +46,8 @@ fn check_listen(
     let virtual_port = raw.virtual_port.as_ref();
     let virtual_port = virtual_port.map(|entry| checker.number(Some(entry), 1..=u16::MAX, 80));
     let service = service?;
-    let has_port = |port| {
-        let mut ports = service.ports.iter();
-        ports.any(|range| (range.virtual_first..=range.virtual_last).contains(&port))
-    };
     match (&raw.virtual_port, virtual_port) {
-        (Some(entry), Some(port)) if !has_port(port) => {
+        (Some(entry), Some(port)) if !service.has_port(port) => {
             let reason = format!("the service {:?} has no port {port}", service.settings.name);
             let fix = "write one of its virtual ports, or add a [[service.port]]";
             checker.problems.push(entry.problem(reason, fix));

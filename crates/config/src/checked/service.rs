@@ -213,22 +213,23 @@ fn check_ports(raw: &RawService, checker: &mut Checker<'_>) -> Option<Vec<PortCo
     }
     let mut all_valid = true;
     let mut ports: Vec<PortConfig> = Vec::new();
-    // The first port, the last port and the line number of each earlier range.
+    // The first port, the last port and the index of each earlier range.
     let mut earlier_ranges: Vec<(u16, u16, usize)> = Vec::new();
-    for raw in &raw.ports {
+    for (index, raw) in raw.ports.iter().enumerate() {
         let range = port::check_virtual(raw, checker);
         if let (Some((first, last)), Some(entry)) = (range, &raw.virtual_ports) {
             let overlap = earlier_ranges.iter().find(|(from, to, _)| first <= *to && *from <= last);
-            if let Some((from, to, line)) = overlap {
+            if let Some((from, to, earlier)) = overlap {
                 let common = first.max(*from)..=last.min(*to);
                 let reason = if common.start() == common.end() {
-                    format!("port {} is taken by line {line}", common.start())
+                    format!("port {} is taken by port[{earlier}]", common.start())
                 } else {
-                    format!("ports {} to {} are taken by line {line}", common.start(), common.end())
+                    let (start, end) = common.into_inner();
+                    format!("ports {start} to {end} are taken by port[{earlier}]")
                 };
                 checker.problems.push(entry.problem(reason, "give each port once in a service"));
             }
-            earlier_ranges.push((first, last, entry.line));
+            earlier_ranges.push((first, last, index));
         }
         match (range, port::check_target(raw, checker)) {
             (Some(range), Some(target)) => {

@@ -17,7 +17,7 @@ pub(crate) enum Predecessor {}
 pub(crate) enum OldProcess {}
 
 impl OldProcess {
-    pub(crate) async fn send(self: Arc<Self>, _: Revocation) -> Result<bool, !> {
+    pub(crate) fn send_blocking(&self, _: &Revocation) -> Result<bool, !> {
         match *self {}
     }
 }

@@ -19,8 +19,9 @@ use crate::run_command::{ChangeKind, RunCommand};
 use crate::services::registry::{
     KeyedService, ServiceRegistry, ServiceShared, needs_new_generation, reconfigure,
 };
-use rustbalance_config::{FullConfig, restart, workload};
+use rustbalance_config::{FullConfig, check_ports, restart, workload};
 use rustbalance_host::sizing::turbo_options;
+use rustbalance_proxy::config::PortConfig;
 use rustbalance_status::Engine;
 use rustbalance_vault::unlock::Found;
 
@@ -28,6 +29,9 @@ use super::wanted_services::wanted_services;
 use crate::error::{Cause, Error, ErrorKind};
 use crate::notice::Notice;
 use crate::preflight::{address_warnings, existing_keys, unused_socket_warnings};
+use crate::services::added::invalid;
+use crate::services::clients::private_key_problems;
+use crate::services::handlers::missing_handlers;
 use crate::wiring::Components;
 
 /// The changes that [`crate::Running::reconfigure`] has begun, by service name.
@@ -81,6 +85,25 @@ impl Components {
             notify(Notice::Warning(warning.to_owned()));
         }
         Ok(changes)
+    }
+
+    /// Applies only the ports of the service `name`, with the checks of a reload.
+    pub(crate) fn set_ports(&self, name: &str, ports: &[PortConfig]) -> Result<(), Error> {
+        let _one_at_a_time = self.change_lock.begin().map_err(change_error)?;
+        // After a reload, several generations of a service may share one proxy.
+        let services = self.registry.one_per_proxy(|shared| shared.name() == name);
+        if services.is_empty() {
+            return Err(Error::config(vec![format!("there is no service {name:?}")]));
+        }
+        let config = Arc::clone(&self.config.borrow());
+        let checked = check_ports(&config, name, ports).map_err(|error| invalid(&error))?;
+        let mut problems = missing_handlers(&checked, &self.registry.common().handlers);
+        problems.extend(private_key_problems(&checked));
+        if !problems.is_empty() {
+            return Err(Error::config(problems));
+        }
+        services.iter().for_each(|shared| shared.proxy.set_ports(ports.to_vec()));
+        Ok(())
     }
 
     /// The part of [`Self::reload`] that runs under the [`ChangeLock`], which allows one

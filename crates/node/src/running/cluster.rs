@@ -103,7 +103,8 @@ impl Running {
     }
 
     /// Publish a standby in place of one of this process's instances of `service`. `instance` is
-    /// its `id` in the status. Returns at once; the status shows the progress.
+    /// its `id` in the status. Blocks only while a reload is under way; the status shows the
+    /// progress.
     ///
     /// # Errors
     /// [`ErrorKind::Config`] if there is no such instance. Otherwise the error is transient.

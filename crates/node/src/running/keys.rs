@@ -34,6 +34,9 @@ impl Running {
     /// With `all`, the credentials for these periods are erased too, and nothing is published any
     /// more.
     ///
+    /// Blocks while it changes files, and for some seconds if the old process of an upgrade has to
+    /// end.
+    ///
     /// # Errors
     /// [`ErrorKind::Key`] if no key is sealed, and [`ErrorKind::Busy`] in an upgrade.
     /// [`ErrorKind::StateDir`] means that the keys are locked, but a file could not be removed.
@@ -51,7 +54,8 @@ impl Running {
     }
 
     /// Lock the sealed keys and delete their files, as `rustbalance vault wipe` does. Returns the
-    /// deleted paths. Without a backup, the onion addresses are lost for good.
+    /// deleted paths. Without a backup, the onion addresses are lost for good. Blocks as
+    /// [`Running::lock_keys`] does.
     ///
     /// # Errors
     /// As [`Running::lock_keys`]. If a file could not be removed, all other files are deleted.

@@ -34,8 +34,9 @@ use rustbalance_vault::{MasterKey, Protection, ServiceKeys};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
+pub(crate) use self::request::invalid;
 pub use self::request::{AddedService, NewService};
-use self::request::{change_refused, invalid, write_failed};
+use self::request::{change_refused, write_failed};
 use crate::services::handlers::missing_handlers;
 
 /// The added services of a process.

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustbalance_admin::VerdictRequest;
+use rustbalance_admin::limits::VERDICT_SECONDS_MAX;
 use rustbalance_admin::traffic::BusyCircuit;
 use rustbalance_onion::CircuitUsage;
 use rustbalance_proxy::config::Verdict;
@@ -86,39 +87,25 @@ pub(crate) fn close(
     }
 }
 
-/// Carry out the operator's verdict: as [`set_verdict`], but a ban also ends the circuit's open
-/// streams. Returns whether a service has stored the verdict.
-pub(crate) fn command_verdict(
-    registry: &ServiceRegistry,
-    listeners: &Listeners,
-    VerdictRequest { circuit, verdict, lifetime }: VerdictRequest,
-) -> bool {
-    let circuit = resolve_id(registry, circuit);
-    let is_set = set_verdict(registry, listeners, circuit, verdict, lifetime) > 0;
-    if is_set && verdict == Verdict::Banned {
-        end_streams(registry, circuit);
-    }
-    is_set
-}
-
 /// Ends the streams of a circuit in every service, and returns their number.
 fn end_streams(registry: &ServiceRegistry, circuit: CircuitId) -> usize {
     registry.one_per_proxy(|_| true).iter().map(|shared| shared.proxy.end_streams(circuit)).sum()
 }
 
-/// Set a verdict on a client's circuit for `lifetime`. Returns how many services have stored the
-/// verdict. A ban also closes the circuit, if the service is configured to do so.
+/// Set a verdict on a client's circuit, for at most [`VERDICT_SECONDS_MAX`]. Returns whether a
+/// service has stored the verdict. A ban ends the open streams unless it `spares_streams`, and
+/// closes the circuit if the service is configured to do so.
 ///
 /// The verdict on a listener's circuit is stored in every service, because such a circuit may
 /// belong to any of them, and its end is not reported.
 pub(crate) fn set_verdict(
     registry: &ServiceRegistry,
     listeners: &Listeners,
-    circuit: CircuitId,
-    verdict: Verdict,
-    lifetime: Duration,
-) -> usize {
+    VerdictRequest { circuit, verdict, lifetime }: VerdictRequest,
+    spares_streams: bool,
+) -> bool {
     let circuit = resolve_id(registry, circuit);
+    let lifetime = lifetime.min(Duration::from_secs(VERDICT_SECONDS_MAX));
     // In the ID of a listener's circuit, `instance` is above the numbers of all real instances.
     let is_in_process = circuit.instance < limits::LISTEN_INSTANCE_FIRST;
     let may_have_circuit =
@@ -131,18 +118,17 @@ pub(crate) fn set_verdict(
         }
         is_set
     };
-    let count = registry.one_per_proxy(may_have_circuit).iter().filter(store_verdict).count();
+    let is_set = registry.one_per_proxy(may_have_circuit).iter().filter(store_verdict).count() > 0;
     let generations = registry.all();
     let preference = match verdict {
         Verdict::Preferred => CircuitPreference::Preferred,
         Verdict::Normal => CircuitPreference::Normal,
         Verdict::Banned => CircuitPreference::Banned,
     };
-    // A program may pass `Duration::MAX`, which no `Instant` can hold.
-    let until = clock::now() + lifetime.min(Duration::from_secs(u32::MAX.into()));
+    let until = clock::now() + lifetime;
     generations.iter().for_each(|of| of.service.table.set_preference(circuit, preference, until));
     if verdict != Verdict::Banned {
-        return count;
+        return is_set;
     }
     let served = registry.served();
     for generation in generations.iter().filter(|generation| generation.proxy.closes_circuits()) {
@@ -167,7 +153,10 @@ pub(crate) fn set_verdict(
         .iter()
         .filter(closes_on_ban)
         .for_each(|listener| drop(listener.close_circuit(circuit)));
-    count
+    if is_set && !spares_streams {
+        end_streams(registry, circuit);
+    }
+    is_set
 }
 
 /// If [`circuit_number::id`] made `circuit` from a bare number, returns the real ID of the circuit

@@ -1,5 +1,5 @@
 //! Gives the new process of an upgrade the commands that are in force in the old one: backends that
-//! are taken out, and a tightened admission. The verdicts of health checks and Hydra's baseline
+//! are taken out, and a tightened admission. The results of health checks and Hydra's baseline
 //! come with them.
 //!
 //! The new process reads them from the old process's status twice: before its first client, and

@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::services::registry::ServiceRegistry;
-use rustbalance_admin::limits::VERDICT_SECONDS_MAX;
 use rustbalance_admin::revocations::{OldProcess, Unreached};
 use rustbalance_admin::{Revocation, VerdictRequest};
 
@@ -32,10 +31,10 @@ pub(super) async fn follow(process: &ProcessContext, revocation: Revocation) -> 
             newest.service.clients.import(&update);
             true
         }
-        Revocation::Verdict { circuit, verdict, seconds } => {
-            let lifetime = Duration::from_secs(seconds.min(VERDICT_SECONDS_MAX));
+        Revocation::Verdict { circuit, verdict, seconds, spares_streams } => {
+            let lifetime = Duration::from_secs(seconds);
             let request = VerdictRequest { circuit: circuit.parse().ok()?, verdict, lifetime };
-            circuits::command_verdict(registry, listeners, request)
+            circuits::set_verdict(registry, listeners, request, spares_streams)
         }
         Revocation::Close { circuit } => {
             circuits::close(registry, listeners, circuit.parse().ok()?).await

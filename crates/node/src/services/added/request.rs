@@ -121,9 +121,8 @@ impl AddedService {
     }
 }
 
-/// Returns the error for an invalid `[[service]]`. Line numbers are left out, since they refer to
-/// TOML text that was generated from the table, and that the caller has never seen.
-pub(super) fn invalid(error: &ConfigError) -> AdminError {
+/// Returns the error for an invalid `[[service]]`, with keys that begin inside that table.
+pub(crate) fn invalid(error: &ConfigError) -> AdminError {
     let sentence = |Problem { key, reason, fix, .. }: &Problem| {
         format!("{}: {reason}; {fix}", key.trim_start_matches("service[0]."))
     };
