@@ -26,14 +26,8 @@ enum MissingPart {
 impl LocalNode {
     /// Returns the ports of this node's configured services.
     pub(super) fn own_ports(&self) -> ServicePorts {
-        let entry = |service: &Arc<ServiceShared>| {
-            let config = service.config.lock();
-            let ports = config.ports.iter();
-            (
-                service.onion.clone(),
-                ports.map(|port| (port.virtual_first, port.virtual_last)).collect(),
-            )
-        };
+        let entry =
+            |service: &Arc<ServiceShared>| (service.onion.clone(), service.proxy.virtual_ports());
         self.configured_services().iter().map(entry).collect()
     }
 
