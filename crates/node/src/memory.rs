@@ -201,8 +201,7 @@ impl Memory {
         status.own_bytes = resident.map(|resident| resident.own);
         status.shared_bytes = resident.map(|resident| resident.shared);
         status.files_bytes = resident.map(|resident| resident.files);
-        // `is_short` is true only while new clients are refused.
-        status.refusing = self.overload.is_short();
+        status.refusing = self.overload.is_refusing();
         status.refused_total = self.overload.refused_total();
         status.circuits_closed_total = closed(Unused) + closed(Idle) + closed(Bytes);
         status.circuits_closed_unused_total = closed(Unused);
@@ -267,8 +266,7 @@ impl Memory {
         cores: &Cores,
     ) {
         let overload = &self.overload;
-        // `Overload::is_short` means that new clients are refused. It is not `Shortage::Short`.
-        let refusing = overload.is_short();
+        let refusing = overload.is_refusing();
         let action = state.check(clock::now(), held, refusing);
         overload::set_scarce(action.shortage >= Some(Shortage::Scarce));
         let held_mb = held / 1_000_000;
@@ -312,7 +310,7 @@ impl Memory {
             }
         }
         let refuse = state.refuses(action.shortage, has_clients);
-        overload.set_short(refuse);
+        overload.set_refusing(refuse);
         match (refusing, refuse) {
             (false, true) => {
                 tracing::warn!("{held_mb} MB of {max_mb} MB are held: new clients are refused");

@@ -258,7 +258,7 @@ fn service_state(
     if reasons.is_empty() && !is_degraded_by_keys {
         return (state, None);
     }
-    // A degraded service's reason includes that of its keys, and begins with it if they are why.
+    // A problem with the keys comes first if it has degraded the service, and otherwise last.
     let of_keys = components.cluster.key_advice(shared).or(keys.reason);
     let at = if is_degraded_by_keys { 0 } else { reasons.len() };
     reasons.splice(at..at, of_keys);

@@ -62,7 +62,6 @@ pub enum ClosedFor {
 /// Whether new clients are refused for lack of memory, and counts of what was refused or closed.
 #[derive(Debug, Default)]
 pub struct Overload {
-    /// Whether new clients are being refused.
     is_refusing: AtomicBool,
     refused_total: AtomicU64,
     /// The number of closed circuits for each [`ClosedFor`].
@@ -72,21 +71,20 @@ pub struct Overload {
 impl Overload {
     /// Whether a new client has to be refused. If so, this also counts the refusal.
     pub fn refuses(&self) -> bool {
-        let is_refusing = self.is_short();
+        let is_refusing = self.is_refusing();
         if is_refusing {
             self.refused_total.fetch_add(1, Ordering::Relaxed);
         }
         is_refusing
     }
 
-    /// Whether new clients are being refused. Clients are still accepted at [`Shortage::Short`],
-    /// and refused only in a worse shortage.
-    pub fn is_short(&self) -> bool {
+    /// Whether new clients are being refused.
+    pub fn is_refusing(&self) -> bool {
         self.is_refusing.load(Ordering::Relaxed)
     }
 
     /// Set whether new clients are refused from now on.
-    pub fn set_short(&self, is_refusing: bool) {
+    pub fn set_refusing(&self, is_refusing: bool) {
         self.is_refusing.store(is_refusing, Ordering::Relaxed);
     }
 

@@ -128,7 +128,7 @@ pub trait Succession: Send + Sync + 'static {
     fn end_predecessor(&self) -> BoxFuture<'static, ()>;
 
     /// Carry out a command that the successor has forwarded. Returns whether its address, backend
-    /// or circuit was found; `None` if the command is malformed or out of turn.
+    /// or circuit was found; `None` if the command is malformed or comes too early.
     fn follow(&self, revocation: Revocation) -> BoxFuture<'_, Option<bool>>;
 
     /// The connection that has brought `DrainCommand::KeepStreams` has closed.

@@ -2,8 +2,8 @@
 //!
 //! On a link with room, the circuits take turns. On a [congested](crate::pressure) one, the
 //! services take turns, and each passes its turns to its own circuits. So a crowd at one service
-//! leaves the others their shares. A service pays with its turns for the short replies that went
-//! ahead of them.
+//! leaves the others their shares. Short replies are sent before all bulk cells. So that a service
+//! gains nothing by them, it skips one turn for each turn's worth of such cells that it has sent.
 //!
 //! A service's circuits get equal shares too. But if far more is asked for than the link carries,
 //! equal shares finish no answer before its client leaves. An overloaded service therefore gives

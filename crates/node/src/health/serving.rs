@@ -82,7 +82,7 @@ pub fn check(
     let consensus = stacks.consensus_times();
     faults.extend(consensus.and_then(|times| consensus_fault(times, clock::wall(), clock_error())));
     faults.extend(ports.iter().filter_map(|(port, state)| port_fault(service, *port, *state)));
-    faults.extend(overload.is_short().then(memory_fault));
+    faults.extend(overload.is_refusing().then(memory_fault));
     let ports = ports.into_iter().map(|(port, _)| port).collect();
     let mut state = service.serving.lock();
     state.note(faults, ports, clock::now(), clock::wall());

@@ -127,7 +127,7 @@ impl Listeners {
         let find_proxy: Arc<FindProxy> = Arc::new(move |service: &str| {
             // Memory is short: new connections are refused, as at introduction points. The
             // listener counts them.
-            if registry.common().overload.is_short() {
+            if registry.common().overload.is_refusing() {
                 return None;
             }
             // `served` lacks a service that was renamed or that drains. So also search

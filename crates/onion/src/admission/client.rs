@@ -133,7 +133,7 @@ impl DecryptedClient {
             }
         })?;
         keys.count_introduction();
-        let has_memory = !dispatcher.overload.is_short();
+        let has_memory = !dispatcher.overload.is_refusing();
         let is_taken = dispatcher.place(instance, request, destination, has_memory);
         if !is_taken {
             dispatcher.cookies.forget(&cookie);

@@ -349,7 +349,7 @@ fn has_capacity(dispatcher: &Dispatcher) -> bool {
     let locals = dispatcher.table.local_instances();
     let referrals = &dispatcher.referrals;
     let is_unable = referrals.prefers_others()
-        || dispatcher.overload.is_short()
+        || dispatcher.overload.is_refusing()
         || !locals.iter().any(|local| local.has_room());
     let would_refer = referrals.is_open() && is_unable;
     if would_refer { referrals.waiting() < POW_CORE_QUEUE_MAX } else { locals.iter().any(is_free) }

@@ -45,16 +45,16 @@ pub(crate) const PARTITION_POLL_SECONDS: u64 = 600;
 /// How long a partition probe waits for an HSDir.
 pub(crate) const PARTITION_FETCH_SECONDS_MAX: u64 = 10;
 
-/// Visits begin this long after a probe has begun. By then all HSDirs have had their time, so none
-/// decides the moment.
+/// The time from the start of a partition probe to its visits. It exceeds the wait for an HSDir, so
+/// an HSDir cannot choose when the visits begin by delaying its answer.
 pub(crate) const VISIT_AFTER_PROBE_SECONDS: u64 = PARTITION_FETCH_SECONDS_MAX + 1;
 
-/// So many probes of an absence may be followed by visits, before [`VISIT_INTERVAL_SECONDS`]
-/// applies. That lasts for at least 20 minutes.
+/// So many partition probes of an absence may be followed by visits, before
+/// [`VISIT_INTERVAL_SECONDS`] applies. That lasts for at least 20 minutes.
 pub(crate) const VISITS_BURST: u32 = 24;
 
-/// The mean time between two turns of visits in a long absence. The death of the absent nodes is
-/// then seen up to this much later.
+/// The mean time between two partition probes with visits in a long absence. The death of the
+/// absent nodes is then seen up to this much later.
 pub(crate) const VISIT_INTERVAL_SECONDS: u64 = 600;
 
 /// The points that are visited at the same time.
@@ -145,5 +145,6 @@ const _: () = assert!(
         < DESCRIPTOR_LIFETIME_MINUTES as u64 * 60
 );
 const _: () = assert!(PARTITION_DESCRIPTOR_AGE_SECONDS > REPUBLISH_SECONDS_MAX);
-// An owner that lives leaves a relay at which it has lost points before they were steady.
+// A contest closes the point of an owner that is alive. If the point is not steady yet, the owner
+// counts a failure of the relay, and in the end leaves it. So a point has time to become steady.
 const _: () = assert!(CONTEST_REPEAT_SECONDS > super::POINT_STEADY_SECONDS);

@@ -302,7 +302,7 @@ impl Dispatcher {
                 && local.rendezvous.len() < REFERRALS_AT_ONCE
         };
         let can_serve = !self.referrals.prefers_others()
-            && !self.overload.is_short()
+            && !self.overload.is_refusing()
             && self.table.local_instances().iter().any(has_short_queue);
         let Some(request) = decode(text, now).filter(|_| can_serve) else { return Taken::Unable };
         let cookie = request.cookie.into();

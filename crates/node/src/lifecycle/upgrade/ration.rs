@@ -27,13 +27,14 @@ pub(super) struct AllowanceSplit {
 
 /// Divide a guard's `allowance` between the two processes, except for a reserve that neither uses.
 pub(super) fn split_allowance(allowance: u64, limit: CreateLimit) -> AllowanceSplit {
-    // Meanwhile the old process builds one circuit after each pause of its share.
-    // `net_refill` is what the allowance gains in one pause, minus that one circuit. Its unit is a
-    // thousandth of a circuit. The pause scales with the limit, so this holds for any limit.
-    let net_refill = limits::GUARD_CREATES_PER_SECOND * limits::SHARE_PAUSE_MS_OLD - 1_000;
-    let reserve_missing = limits::GUARD_CREATES_RESERVE.saturating_sub(allowance);
+    // The new process waits until the reserve is full. Meanwhile the old process builds one circuit
+    // per pause, so the reserve grows by a pause's refill minus one circuit. A lower limit lengthens
+    // the pause in proportion, so that growth is the same for every limit.
+    let millicircuits_per_pause =
+        limits::GUARD_CREATES_PER_SECOND * limits::SHARE_PAUSE_MS_OLD - 1_000;
+    let millicircuits_missing = limits::GUARD_CREATES_RESERVE.saturating_sub(allowance) * 1_000;
     let old_pause_ms = GuardShare::Old(0).pause(limit).as_micros().div_ceil(1_000) as u64;
-    let new_rest_ms = reserve_missing * 1_000 * old_pause_ms / net_refill;
+    let new_rest_ms = millicircuits_missing * old_pause_ms / millicircuits_per_pause;
     let free = allowance.saturating_sub(limits::GUARD_CREATES_RESERVE);
     // The new process gets two thirds, since it needs circuits for its introduction points and its
     // descriptor uploads. The old process needs circuits only for clients.

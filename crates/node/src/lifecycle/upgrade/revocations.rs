@@ -20,7 +20,7 @@ use crate::traffic::{admission, backends, circuits};
 use crate::wiring::Components;
 
 /// In the old process: carries out a command that the new process has forwarded. Returns whether
-/// its address, backend or circuit was found; `None` if it is malformed or out of turn.
+/// its address, backend or circuit was found; `None` if it is malformed or comes too early.
 pub(super) async fn follow(process: &ProcessContext, revocation: Revocation) -> Option<bool> {
     let Components { registry, listeners, change_lock, .. } = &process.components;
     Some(match revocation {

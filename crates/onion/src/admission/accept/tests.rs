@@ -241,10 +241,10 @@ fn without_a_directory_nobody_is_served_and_the_cookie_stays_free() {
 fn while_memory_is_short_a_message_is_not_even_decrypted() {
     let served = Served::new(10);
     let message = served.message(1);
-    served.service.dispatcher.overload.set_short(true);
+    served.service.dispatcher.overload.set_refusing(true);
     assert!(matches!(served.accept(&message), Err(IntroductionError::NoMemory)));
     assert_eq!(served.service.dispatcher.overload.refused_total(), 1);
-    served.service.dispatcher.overload.set_short(false);
+    served.service.dispatcher.overload.set_refusing(false);
     assert!(served.accept(&message).is_ok());
 }
 
