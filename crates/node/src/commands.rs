@@ -28,7 +28,8 @@ use rustbalance_types::clock::rfc3339;
 use rustbalance_types::log_book::{Entry, LevelRefused};
 
 use self::probes::ProbeQueue;
-use self::traffic::{TrafficCommands, VerdictIssuer};
+use self::traffic::TrafficCommands;
+use self::traffic::VerdictIssuer::Operator;
 use crate::commands::reload_queue::{ReloadQueue, request_reload};
 use crate::keys::vault::on_own_thread;
 use crate::lifecycle::context::ProcessContext;
@@ -117,10 +118,8 @@ impl CommandRunner {
                 reply.send(Ok(circuits::busiest(registry, count.into())))
             }
             AdminCommand::SetVerdict(request, reply) => {
-                let issuer = VerdictIssuer::Operator;
-                reply.send(
-                    blocking(traffic, move |traffic| traffic.set_verdict(request, issuer)).await,
-                );
+                let set = blocking(traffic, move |traffic| traffic.set_verdict(request, Operator));
+                reply.send(set.await);
             }
             AdminCommand::CloseCircuit(circuit, reply) => {
                 reply.send(traffic.close_circuit(circuit).await)

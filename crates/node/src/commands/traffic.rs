@@ -1,5 +1,5 @@
-//! The commands about backends, the admission and circuits, for the operator and for a program. Each
-//! also reaches the old process of an upgrade, and blocks until that has answered.
+//! The commands about backends, the admission and circuits, for the operator and for a program.
+//! Each also reaches the old process of an upgrade, and blocks until that has answered.
 
 use std::sync::{Arc, Weak};
 

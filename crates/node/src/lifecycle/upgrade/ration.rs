@@ -28,8 +28,8 @@ pub(super) struct AllowanceSplit {
 /// Divide a guard's `allowance` between the two processes, except for a reserve that neither uses.
 pub(super) fn split_allowance(allowance: u64, limit: CreateLimit) -> AllowanceSplit {
     // The new process waits until the reserve is full. Meanwhile the old process builds one circuit
-    // per pause, so the reserve grows by a pause's refill minus one circuit. A lower limit lengthens
-    // the pause in proportion, so that growth is the same for every limit.
+    // per pause, so the reserve grows by a pause's refill minus one circuit. A lower limit
+    // lengthens the pause in proportion, so that growth is the same for every limit.
     let millicircuits_per_pause =
         limits::GUARD_CREATES_PER_SECOND * limits::SHARE_PAUSE_MS_OLD - 1_000;
     let millicircuits_missing = limits::GUARD_CREATES_RESERVE.saturating_sub(allowance) * 1_000;
