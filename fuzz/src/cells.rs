@@ -2,9 +2,8 @@
 //! anything. The circuits share one link. Each has any number of hops with any handshakes, and may
 //! serve a client or an introduction point. [`step`] has the format of the input.
 
-mod cgo;
 mod far_side;
-mod relay;
+mod handshake;
 mod step;
 #[cfg(test)]
 mod tests;
@@ -19,10 +18,10 @@ use rustbalance_circuit::{
     CircuitKey, ClientArrival, CloseCause, EngineEvent, Hop, LinkKey, NativeEngine, Parameters,
     Rendezvous, ServiceKey, StreamError, StreamKey, VegasParameters,
 };
+use rustbalance_fake_relay::{BASE_POINT, SENDME_CELLS};
 use rustbalance_types::clock;
 
 use self::far_side::{CLIENT_KEYS, FarSide, LINK_SPECIFIERS, SERVICE_BYTE};
-use self::relay::{RELAY_KEY, SENDME_INC};
 use self::step::{
     CircuitCall, ClientAction, DriverCall, FuzzOperation, FuzzStep, RelayAction, StreamCall,
 };
@@ -167,9 +166,9 @@ impl FuzzedEngine {
     fn hop(&self, handshake: u8) -> Hop {
         let index = self.selected as u8;
         let keys =
-            RelayKeys { ed_identity: [index; 32], rsa_identity: [index; 20], ntor_key: RELAY_KEY };
+            RelayKeys { ed_identity: [index; 32], rsa_identity: [index; 20], ntor_key: BASE_POINT };
         let handshake = HANDSHAKES[usize::from(handshake) % HANDSHAKES.len()];
-        Hop { keys, handshake, link_specifiers: LINK_SPECIFIERS.into(), sendme_inc: SENDME_INC }
+        Hop { keys, handshake, link_specifiers: LINK_SPECIFIERS.into(), sendme_inc: SENDME_CELLS }
     }
 
     /// Lets an honest relay answer the selected circuit's handshake, which has to succeed.
@@ -404,5 +403,5 @@ impl FuzzedEngine {
 
 /// Returns the number of a built circuit's relays, and the handshake of the last one.
 fn path_of(far: &FarSide) -> (usize, HandshakeKind) {
-    (far.relays.len(), far.relays.last().expect("the circuit has a hop").kind)
+    (far.relays.len(), far.last.expect("the circuit has a hop"))
 }

@@ -6,12 +6,10 @@
 
 mod backend;
 mod certificates;
-mod cgo;
 mod directory;
 mod flood;
 mod floor;
 mod handshake;
-mod layer;
 mod link;
 mod network;
 mod onion_keys;

@@ -4,13 +4,7 @@
 use std::collections::HashMap;
 
 use curve25519_dalek::MontgomeryPoint;
-
-/// The curve's base point: u = 9 (RFC 7748, section 4.1).
-pub(crate) const BASE_POINT: [u8; 32] = {
-    let mut key = [0; 32];
-    key[0] = 9;
-    key
-};
+use rustbalance_fake_relay::BASE_POINT;
 
 /// The private key of each public one.
 #[derive(Default)]

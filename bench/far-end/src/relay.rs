@@ -7,16 +7,12 @@ use std::slice;
 use anyhow::{Context as _, Result, bail};
 use rustbalance_circuit::cell::Cell;
 use rustbalance_circuit::message::{Message, command, reason};
+use rustbalance_fake_relay::{BEGIN_DIR, STREAM_DATA_BYTES_MAX, add_all};
 
 use crate::directory::Directory;
-use crate::handshake;
-use crate::layer::{self, Layer, STREAM_DATA_BYTES_MAX};
+use crate::handshake::{self, Layer};
 
 const DROP: u8 = 10;
-pub(crate) const BEGIN_DIR: u8 = 13;
-const ESTABLISH_INTRO: u8 = 32;
-const INTRO_ESTABLISHED: u8 = 38;
-pub(crate) const INTRODUCE2: u8 = 35;
 
 /// The window of a stream without congestion control, and what a SENDME adds to it.
 const STREAM_WINDOW_CELLS: usize = 500;
@@ -76,9 +72,9 @@ impl Relays {
                 self.send(command::EXTENDED2, 0, &reply, out);
                 self.layers.push(layer);
             }
-            ESTABLISH_INTRO => {
+            command::ESTABLISH_INTRO => {
                 let auth_key = data.get(3..35).unwrap_or_default().try_into()?;
-                self.send(INTRO_ESTABLISHED, 0, &[0], out);
+                self.send(command::INTRO_ESTABLISHED, 0, &[0], out);
                 return Ok(Some(Role::IntroductionPoint { auth_key }));
             }
             command::RENDEZVOUS1 => {
@@ -110,7 +106,7 @@ impl Relays {
     pub(crate) fn send(&mut self, command: u8, stream: u16, data: &[u8], out: &mut Vec<u8>) {
         let (last, others) = self.layers.split_last_mut().expect("a circuit has a hop");
         let mut cell = last.originate(self.id, Message { command, stream, data });
-        layer::add_all(others, slice::from_mut(&mut cell));
+        add_all(others, slice::from_mut(&mut cell));
         out.extend_from_slice(&cell);
     }
 

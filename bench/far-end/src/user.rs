@@ -13,6 +13,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use rustbalance_circuit::cell::{self, Cell};
 use rustbalance_circuit::crypto::{CipherBackend, Run, Tag, VirtualHop, open, seal};
 use rustbalance_circuit::message::{DATA_BYTES_MAX, Message, command};
+use rustbalance_fake_relay::{SENDME_CELLS, add_all};
 use serde::Deserialize;
 use tor_proto::client::circuit::handshake::KeyGenerator as _;
 use tor_proto::client::circuit::handshake::hs_ntor::HsNtorClientState;
@@ -21,8 +22,7 @@ use self::upload::{Burst, Window};
 use crate::backend::Content;
 use crate::directory::{Point, Relay};
 use crate::flood::COOKIE_PREFIX;
-use crate::handshake::{SENDME_CELLS, mirrored};
-use crate::layer::{self, Layer};
+use crate::handshake::{Layer, mirrored};
 
 /// What a new user fetches.
 const PAGE_BYTES: u64 = 1000;
@@ -385,7 +385,7 @@ impl User {
         if command == command::DATA {
             self.window.note_sent(1, tag);
         }
-        layer::add_all(&mut self.layers, cells);
+        add_all(&mut self.layers, cells);
         (self.link, cell)
     }
 

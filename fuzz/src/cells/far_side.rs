@@ -9,9 +9,11 @@ use rand::rngs::StdRng;
 use rustbalance_circuit::CircuitKey;
 use rustbalance_circuit::cell::{self, BODY_AT, COMMAND_AT, Cell};
 use rustbalance_circuit::crypto::{self, CipherBackend, Run, Tag, VirtualHop};
+use rustbalance_circuit::handshake::HandshakeKind;
 use rustbalance_circuit::message::{DATA_BYTES_MAX, Message, command};
+use rustbalance_fake_relay::add_all;
 
-use super::relay::FarRelay;
+use super::handshake::{self, FarRelay};
 
 /// The keys of every virtual hop. Both directions have the same.
 pub(super) const CLIENT_KEYS: [u8; 128] = [1; 128];
@@ -28,6 +30,8 @@ pub(super) struct FarSide {
     /// The handshake that waits for its answer.
     pub(super) request: Option<Vec<u8>>,
     pub(super) relays: Vec<FarRelay>,
+    /// The handshake of the last relay.
+    pub(super) last: Option<HandshakeKind>,
     /// The number of hops that the engine has reported.
     pub(super) extended: usize,
     client: Option<FarClient>,
@@ -58,6 +62,7 @@ impl FarSide {
             id: None,
             request: None,
             relays: Vec::new(),
+            last: None,
             extended: 0,
             client: None,
             introductions: VecDeque::new(),
@@ -76,7 +81,7 @@ impl FarSide {
         extensions: Option<&[u8]>,
         change: impl FnOnce(&mut Vec<u8>),
     ) -> Option<Cell> {
-        let (relay, right) = FarRelay::answer(&self.request.take()?, extensions);
+        let (kind, (right, relay)) = handshake::answer(&self.request.take()?, extensions);
         let mut reply = right.clone();
         change(&mut reply);
         self.has_forged_reply |= extensions.is_some() || reply != right;
@@ -85,7 +90,10 @@ impl FarSide {
             Some(last) => self.relay_message(last, command::EXTENDED2, data),
             None => self.link_cell(cell::command::CREATED2, data),
         };
-        self.relays.extend((reply == right).then_some(relay));
+        if reply == right {
+            self.relays.push(relay);
+            self.last = Some(kind);
+        }
         cell
     }
 
@@ -113,11 +121,11 @@ impl FarSide {
     /// Makes `cell` an authentic cell of the relay with the index `hop`.
     pub(super) fn seal_at_relay(&mut self, hop: usize, mut cell: Cell) -> Option<Cell> {
         let (relay, nearer) = self.relays.get_mut(..=hop)?.split_last_mut()?;
-        if let Some(Message { command: command::INTRODUCE2, data, .. }) = relay.parse(&cell) {
+        if let Some(Message { command: command::INTRODUCE2, data, .. }) = relay.message(&cell) {
             self.introductions.push_back(data.to_vec());
         }
-        relay.originate(&mut cell);
-        nearer.iter_mut().rev().for_each(|relay| relay.encrypt(&mut cell));
+        relay.seal(&mut cell);
+        add_all(nearer, slice::from_mut(&mut cell));
         Some(cell)
     }
 
@@ -141,16 +149,17 @@ impl FarSide {
         // The field `recognized`.
         self.has_forged_cell |= cell[BODY_AT + 1..][..2] != [0, 0];
         crypto::seal(hop, slice::from_mut(&mut cell), &mut [Tag::default()]);
-        self.relays.iter_mut().rev().for_each(|relay| relay.encrypt(&mut cell));
+        add_all(&mut self.relays, slice::from_mut(&mut cell));
         Some(cell)
     }
 
     /// Checks a RELAY or RELAY_EARLY of the engine. Returns whether it is DATA for the client.
     pub(super) fn receive(&mut self, cell: &mut Cell) -> bool {
         let is_early = cell[COMMAND_AT] == cell::command::RELAY_EARLY;
-        if let Some(hop) = self.relays.iter_mut().position(|relay| relay.decrypt(cell)) {
+        let is_for = |relay: &mut FarRelay| relay.remove(slice::from_mut(cell));
+        if let Some(hop) = self.relays.iter_mut().position(is_for) {
             assert_eq!(hop + 1, self.relays.len(), "a message for another relay than the last");
-            let message = self.relays[hop].parse(cell).expect("a length within the cell");
+            let message = self.relays[hop].message(cell).expect("a length within the cell");
             assert_eq!(is_early, message.command == command::EXTEND2);
             if is_early {
                 self.request = Some(message.data[LINK_SPECIFIERS.len()..].to_vec());

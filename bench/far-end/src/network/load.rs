@@ -9,11 +9,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use rand::seq::{IndexedRandom as _, IteratorRandom as _};
+use rustbalance_circuit::message::command::INTRODUCE2;
 use serde_json::{Value, json};
 
 use super::Network;
 use crate::directory::Point;
-use crate::relay::{Circuit, INTRODUCE2};
+use crate::relay::Circuit;
 use crate::user::{Introduction, Request};
 
 /// Users of a closed loop that wait for the service at one time, unless a command names another

@@ -10,10 +10,9 @@ use anyhow::{Context as _, Result, ensure};
 use rustbalance_circuit::cell::{CELL_BYTES, Cell};
 use rustbalance_circuit::crypto::{Run, Tag, seal};
 use rustbalance_circuit::message::{DATA_AT, DATA_BYTES_MAX, Message, command};
+use rustbalance_fake_relay::{SENDME_CELLS, add_all};
 
 use super::{Request, SENDME_HEADER, Users};
-use crate::handshake::SENDME_CELLS;
-use crate::layer;
 
 /// SENDMEs that the service may owe a user: the public network's least window, 124 cells.
 const OWED_SENDMES_MAX: usize = 4;
@@ -95,7 +94,7 @@ impl Users {
             user.hop = Some(hop);
             let last_tag = self.tags[cells.end - 1];
             let mut cells = self.cells[cells].to_vec();
-            layer::add_all(&mut user.layers, &mut cells);
+            add_all(&mut user.layers, &mut cells);
             let transfer = user.transfer.as_mut().expect("cells are cut from a transfer");
             transfer.sealed.push_back(Burst { cells, last_tag });
         }

@@ -31,7 +31,7 @@ const COUNTER_BITS: u8 = 0x3f;
 const GROUP_CELLS: usize = 8;
 
 /// The state of one direction.
-pub(crate) struct Cgo {
+pub struct Cgo {
     seed: [Block; SEED_BLOCKS],
     /// T'.
     tweak: Block,
