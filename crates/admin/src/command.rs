@@ -31,7 +31,7 @@ pub use self::cluster::{
 pub use self::error::{AdminError, AdminErrorKind};
 pub use self::forwarded::{DrainCommand, Revocation};
 pub use self::services::{AddRequest, InheritedService, ListedService};
-pub use self::totals::{ProcessTotals, VisitTotals};
+pub use self::totals::{ProcessTotals, SeriesCounts, SeriesKind};
 pub use self::vault::{SealAnswer, VaultAnswer, VaultCommand};
 use crate::traffic::{AdmissionRequest, BusyCircuit, ServiceAdmission};
 use crate::{BackendCommand, CircuitId, SecretText, Verdict};

@@ -37,6 +37,7 @@ use rustbalance_onion::intro_point::authentication::EstablishShared;
 use rustbalance_onion::publish::fence::Fence;
 use rustbalance_policy::roulette::grace::Grace;
 use rustbalance_runtime as runtime;
+use rustbalance_status::sampler::Sampler;
 use rustbalance_status::{ClusterStatus, RouletteStatus};
 use rustbalance_types::clock;
 use rustbalance_types::sync::Mutex;
@@ -238,21 +239,14 @@ impl Cluster {
     /// polled.
     pub async fn run(&self, registry: &ServiceRegistry, hydra: &Hydra) {
         let Some(local_node) = &self.0 else { return std::future::pending().await };
-        let mut sampled_at = clock::now();
-        let mut sampled_bytes = local_node.keys.bytes_total();
+        let mut bytes: Sampler<_> = Sampler::new(clock::now(), local_node.keys.bytes_total());
         loop {
             if let Ok(node) = local_node.membership.node() {
                 local_node.update_history(&node);
-                let elapsed_ms =
-                    u64::try_from(clock::since(sampled_at).as_millis()).unwrap_or(u64::MAX);
-                if elapsed_ms >= 1000 {
-                    let (in_before, out_before) = sampled_bytes;
-                    let (bytes_in, bytes_out) = local_node.keys.bytes_total();
-                    let rate = |now: u64, before| now.saturating_sub(before) * 1000 / elapsed_ms;
-                    node.member()
-                        .note_traffic((rate(bytes_in, in_before), rate(bytes_out, out_before)));
-                    sampled_at = clock::now();
-                    sampled_bytes = (bytes_in, bytes_out);
+                if clock::since(bytes.latest_at) >= Duration::from_secs(1) {
+                    bytes.note(clock::now(), local_node.keys.bytes_total());
+                    let rates = [bytes.rate(|it| Some(it.0)), bytes.rate(|it| Some(it.1))];
+                    node.member().note_traffic(rates.map(|rate| rate.unwrap_or(0.0) as u64).into());
                 }
                 local_node.report_services(&node, &registry.cluster_wide(), hydra);
             } else {

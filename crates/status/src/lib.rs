@@ -9,6 +9,7 @@
 //! | [`view`], [`questions`] | the words in which `status`, `top` and the dashboard show it |
 //! | [`warnings`] | what needs the operator although no service has failed |
 //! | [`failures`] | the sums of the clients that were not served |
+//! | [`sampler`] | the increases and rates of counters |
 //! | [`hsdirs`] | the reports on single HSDirs |
 //!
 //! # Adding a field
@@ -35,6 +36,7 @@ mod proxy;
 pub mod questions;
 mod reload;
 mod roulette;
+pub mod sampler;
 mod selection;
 mod service;
 mod serving;

@@ -157,15 +157,16 @@ fn speed(recent: &RecentStatus, backends: &[&BackendStatus]) -> QuestionReply {
     QuestionReply { question: "How fast?", grade: StateGrade::Plain, headline, facts }
 }
 
-/// Gives the process's verdict on what clients wait for, and how much of its capacity is used.
+/// Gives the process's diagnosis of what clients wait for, and how much of its capacity is used.
 fn bottleneck(status: &FullStatus) -> QuestionReply {
     let mut facts = Vec::new();
     let (grade, headline) = match &status.bottleneck {
-        Some(verdict) => {
-            facts.push(fact("evidence", verdict.evidence.clone()));
-            facts.extend(verdict.advice.clone().map(|advice| fact("to do", advice)));
-            let is_fine = verdict.cause == Bottleneck::Nothing || verdict.advice.is_none();
-            (if is_fine { StateGrade::Plain } else { StateGrade::Warn }, verdict.cause.to_string())
+        Some(diagnosis) => {
+            facts.push(fact("evidence", diagnosis.evidence.clone()));
+            facts.extend(diagnosis.advice.clone().map(|advice| fact("to do", advice)));
+            let is_fine = diagnosis.cause == Bottleneck::Nothing || diagnosis.advice.is_none();
+            let grade = if is_fine { StateGrade::Plain } else { StateGrade::Warn };
+            (grade, diagnosis.cause.to_string())
         }
         None => (StateGrade::Plain, "not measured yet".to_owned()),
     };

@@ -5,54 +5,101 @@
 
 use std::collections::BTreeMap;
 
+use rustbalance_status::sampler::Counters;
 use serde::{Deserialize, Serialize};
 
-/// What the instances in this process have counted since its start. No count ever falls.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct VisitTotals {
+/// The quantities that the charts show. An upgrade passes their history on by position, so a new
+/// kind goes to the end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SeriesKind {
     /// Introductions that arrived.
-    pub introductions: u64,
+    Introductions,
+    /// Rendezvous circuits that were built.
+    Rendezvous,
+    /// Introductions that led to no rendezvous, and streams that were refused or got no answer.
+    Failures,
+    /// Payload bytes from clients.
+    BytesIn,
+    /// Payload bytes to clients.
+    BytesOut,
     /// Introductions that could not be decrypted or parsed.
-    pub invalid_introductions: u64,
-    /// Introductions that were refused as replays.
-    pub replays: u64,
-    /// Rendezvous that were built.
-    pub rendezvous: u64,
-    /// Clients that were not served.
-    pub failed: u64,
+    FailedDecryptions,
+    /// Introductions and rendezvous cookies that had been seen before.
+    Replays,
+    /// Client circuits that were closed to free memory.
+    ClosedForMemory,
+    /// Uses of an overused rendezvous point: a relay that clients choose far more often than its
+    /// consensus weight explains.
+    OverusedRendezvous,
+    /// Traffic that may be an attacker's signal to a guard: circuits with a useless cell, and
+    /// oversized answers of HSDirs.
+    GuardSignals,
+    /// Periods without any link to a relay, or in which all circuits to clients failed.
+    Outages,
     /// Streams that were refused because their circuit is banned, or broke a limit.
-    pub refused_streams: u64,
-    /// Payload from clients, in bytes.
-    pub bytes_in: u64,
-    /// Payload to clients, in bytes.
-    pub bytes_out: u64,
+    RefusedStreams,
 }
 
-impl VisitTotals {
-    /// Replaces each count with the result of `operation` on it and on that of `other`.
-    pub fn combine(&mut self, other: &VisitTotals, operation: fn(u64, u64) -> u64) {
-        *self = VisitTotals {
-            introductions: operation(self.introductions, other.introductions),
-            invalid_introductions: operation(
-                self.invalid_introductions,
-                other.invalid_introductions,
-            ),
-            replays: operation(self.replays, other.replays),
-            rendezvous: operation(self.rendezvous, other.rendezvous),
-            failed: operation(self.failed, other.failed),
-            refused_streams: operation(self.refused_streams, other.refused_streams),
-            bytes_in: operation(self.bytes_in, other.bytes_in),
-            bytes_out: operation(self.bytes_out, other.bytes_out),
-        };
-    }
-}
+/// The kinds that visits count, with the names by which an upgrade passes them on.
+const VISIT_KINDS: [(SeriesKind, &str); 8] = [
+    (SeriesKind::Introductions, "introductions"),
+    (SeriesKind::FailedDecryptions, "invalid_introductions"),
+    (SeriesKind::Replays, "replays"),
+    (SeriesKind::Rendezvous, "rendezvous"),
+    (SeriesKind::Failures, "failed"),
+    (SeriesKind::RefusedStreams, "refused_streams"),
+    (SeriesKind::BytesIn, "bytes_in"),
+    (SeriesKind::BytesOut, "bytes_out"),
+];
 
-/// The totals of a process and of its services.
+/// One count for each [`SeriesKind`]. Its JSON has only those of visits.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "BTreeMap<String, u64>", into = "BTreeMap<String, u64>")]
+pub struct SeriesCounts(pub(crate) [u64; SeriesKind::RefusedStreams as usize + 1]);
+
+/// The visits to a process and to its services since their start. No count ever falls.
 #[derive(Clone, Debug, Default)]
 pub struct ProcessTotals {
     /// All services that the process has had, except the dashboard's own.
-    pub process: VisitTotals,
+    pub process: SeriesCounts,
     /// Each service that has not ended, by its onion address.
-    pub services: BTreeMap<String, VisitTotals>,
+    pub services: BTreeMap<String, SeriesCounts>,
+}
+
+impl SeriesCounts {
+    /// Returns the count of `kind`.
+    pub fn get(&self, kind: SeriesKind) -> u64 {
+        self.0[kind as usize]
+    }
+
+    /// Adds `more` to the count of `kind`.
+    #[must_use]
+    pub fn plus(mut self, kind: SeriesKind, more: u64) -> SeriesCounts {
+        self.0[kind as usize].add(&more);
+        self
+    }
+}
+
+impl Counters for SeriesCounts {
+    fn since(&self, before: &SeriesCounts) -> SeriesCounts {
+        SeriesCounts(std::array::from_fn(|kind| self.0[kind].since(&before.0[kind])))
+    }
+
+    fn add(&mut self, more: &SeriesCounts) {
+        self.0.iter_mut().zip(&more.0).for_each(|(sum, more)| sum.add(more));
+    }
+}
+
+impl From<BTreeMap<String, u64>> for SeriesCounts {
+    fn from(named: BTreeMap<String, u64>) -> SeriesCounts {
+        VISIT_KINDS.into_iter().fold(SeriesCounts::default(), |counts, (kind, name)| {
+            counts.plus(kind, named.get(name).copied().unwrap_or(0))
+        })
+    }
+}
+
+impl From<SeriesCounts> for BTreeMap<String, u64> {
+    fn from(counts: SeriesCounts) -> BTreeMap<String, u64> {
+        VISIT_KINDS.map(|(kind, name)| (name.to_owned(), counts.get(kind))).into()
+    }
 }

@@ -12,7 +12,7 @@ use rustbalance_status::{BackendStatus, InstanceStatus, LinkStatus, ServiceStatu
 use rustbalance_types::clock;
 
 use super::cells::{Column, Row, TableCell, Tone, long_text_column, number_column, text_column};
-use super::sample::StatusSamples;
+use super::sample::{StatusSamples, instance_rate};
 use crate::output::{bytes, or_dash, variant_name};
 use crate::status::last_error;
 
@@ -169,7 +169,7 @@ fn instance_row(
     instance: &InstanceStatus,
 ) -> Row {
     let rate = |counter: fn(&InstanceStatus) -> Option<u64>| {
-        samples.instance_rate(&service.name, instance.id, counter)
+        instance_rate(samples, &service.name, instance.id, counter)
     };
     let name = match &instance.name {
         Some(name) => format!("{} {name}", instance.id),
@@ -241,6 +241,11 @@ fn circuit_row(listed: &BusyCircuit) -> Row {
 }
 
 fn link_row(samples: &StatusSamples, index: usize, link: &LinkStatus) -> Row {
+    let rate = |counter: fn(&LinkStatus) -> u64| {
+        samples.rate_unless_fallen(|sample| {
+            sample.status.links.iter().find(|other| other.number == link.number).map(counter)
+        })
+    };
     let refused = link.creates_refused_total;
     let cells = vec![
         TableCell::count(Some(link.guard)),
@@ -251,9 +256,8 @@ fn link_row(samples: &StatusSamples, index: usize, link: &LinkStatus) -> Row {
             Tone::Plain,
         ),
         TableCell::count(link.circuits),
-        byte_rate_cell(samples.link_rate(index, |link| Some(link.bytes_in_total))),
-        byte_rate_cell(samples.link_rate(index, |link| Some(link.bytes_out_total)))
-            .with_tone_if(Tone::Bad, link.full),
+        byte_rate_cell(rate(|link| link.bytes_in_total)),
+        byte_rate_cell(rate(|link| link.bytes_out_total)).with_tone_if(Tone::Bad, link.full),
         TableCell::count(refused)
             .with_tone_if(Tone::Bad, refused.is_some_and(|refused| refused > 0)),
     ];

@@ -45,9 +45,9 @@ fn status(service: &str, instances: u64, seconds: u64) -> FullStatus {
             "refused_total": 0, "circuits_closed_total": 0 },
         "links": [
             { "stack": 0, "core": 0, "guard": 1, "circuits": 40, "bytes_in_total": seconds * 2000,
-              "bytes_out_total": seconds * 4_000_000, "creates_refused_total": 0 },
+              "bytes_out_total": seconds * 4_000_000, "creates_refused_total": 0, "number": 1 },
             { "stack": 0, "core": null, "guard": 2, "circuits": null, "bytes_in_total": 700,
-              "bytes_out_total": 0, "creates_refused_total": 3 } ],
+              "bytes_out_total": 0, "creates_refused_total": 3, "number": 2 } ],
         "services": [ { "name": service, "onion": ONION, "state": "ready", "reason": null,
             "summary": summary, "serving": { "level": "up" },
             "instances": (0..instances).map(instance).collect::<Vec<_>>(), "descriptors": [],

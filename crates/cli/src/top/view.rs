@@ -80,7 +80,12 @@ impl View {
     pub(super) fn apply(&mut self, event: TopEvent) -> LoopAction {
         match event {
             TopEvent::Polled(Ok(sample)) => {
-                self.samples = Some(StatusSamples::advance(self.samples.take(), *sample));
+                match &mut self.samples {
+                    Some(samples) if samples.latest.status.pid == sample.status.pid => {
+                        samples.note(sample.at, *sample);
+                    }
+                    samples => *samples = Some(StatusSamples::new(sample.at, *sample)),
+                }
                 self.poll_error = None;
             }
             TopEvent::Polled(Err(error)) => self.poll_error = Some(error),

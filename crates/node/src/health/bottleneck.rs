@@ -2,10 +2,10 @@
 //! the [`EvidenceHistory`], and [`judge`] reads the latest intervals.
 //!
 //! ```text
-//!   status, links' samples --> history --> Evidence --judge--> verdict --> status, log
+//!   status, links' samples --> history --> Evidence --judge--> diagnosis --> status, log
 //! ```
 //!
-//! The verdict is only reported. Nothing may be steered by it: clients can forge the evidence.
+//! The diagnosis is only reported. Nothing may be steered by it: clients can forge the evidence.
 
 mod history;
 mod judge;
@@ -28,13 +28,13 @@ use self::judge::judge;
 use self::links::LinkEvidence;
 use crate::limits::bottleneck as limits;
 
-/// The reported verdict. The control core writes it; any thread reads it.
+/// The reported diagnosis. The control core writes it; any thread reads it.
 #[derive(Debug, Default)]
 pub(crate) struct BottleneckWatch(Mutex<Reported>);
 
 #[derive(Debug, Default)]
 struct Reported {
-    verdict: Option<BottleneckStatus>,
+    diagnosis: Option<BottleneckStatus>,
     /// The cause of the latest judgement.
     latest: Option<Bottleneck>,
 }
@@ -56,46 +56,46 @@ impl BottleneckWatch {
             let links = links.iter().map(|link| (link.number, LinkEvidence::take(link)));
             history.add(&status, links.collect(), clock::now());
             let evidence = history.evidence();
-            let verdict = judge(&evidence, &status, &advice);
-            tracing::debug!("the limit is {}: {evidence:?}", verdict.cause);
-            history.note_verdict(verdict.cause);
-            let change = self.0.lock().note(verdict);
+            let diagnosis = judge(&evidence, &status, &advice);
+            tracing::debug!("the limit is {}: {evidence:?}", diagnosis.cause);
+            history.note_cause(diagnosis.cause);
+            let change = self.0.lock().note(diagnosis);
             change.inspect(log_change);
         }
     }
 
-    /// Returns the verdict, or `None` during the first interval.
+    /// Returns the diagnosis, or `None` during the first interval.
     pub(crate) fn status(&self) -> Option<BottleneckStatus> {
-        self.0.lock().verdict.clone()
+        self.0.lock().diagnosis.clone()
     }
 }
 
 impl Reported {
-    /// Takes a judgement. Returns the new verdict if a cause was found, or is gone.
+    /// Takes a judgement. Returns the new diagnosis if a cause was found, or is gone.
     ///
-    /// One judgement alone changes nothing. If the next one names yet another cause, the verdict is
-    /// undecided: the old one must not stand while two in a row speak against it.
-    fn note(&mut self, mut verdict: BottleneckStatus) -> Option<BottleneckStatus> {
-        let previous = self.latest.replace(verdict.cause);
-        if let Some((reported, previous)) = self.verdict.as_mut().zip(previous) {
-            if verdict.cause != reported.cause && verdict.cause != previous {
+    /// One judgement alone changes nothing. If the next one names yet another cause, the diagnosis
+    /// is undecided: the old one must not stand while two in a row speak against it.
+    fn note(&mut self, mut diagnosis: BottleneckStatus) -> Option<BottleneckStatus> {
+        let previous = self.latest.replace(diagnosis.cause);
+        if let Some((reported, previous)) = self.diagnosis.as_mut().zip(previous) {
+            if diagnosis.cause != reported.cause && diagnosis.cause != previous {
                 if previous == reported.cause {
                     return None;
                 }
-                let causes = format!("the signs change from {previous} to {}", verdict.cause);
-                verdict.evidence = format!("{causes}: {}", verdict.evidence);
-                verdict.cause = Bottleneck::Undecided;
+                let causes = format!("the signs change from {previous} to {}", diagnosis.cause);
+                diagnosis.evidence = format!("{causes}: {}", diagnosis.evidence);
+                diagnosis.cause = Bottleneck::Undecided;
             }
-            if verdict.cause == reported.cause {
-                verdict.since = reported.since.take();
-                *reported = verdict;
+            if diagnosis.cause == reported.cause {
+                diagnosis.since = reported.since.take();
+                *reported = diagnosis;
                 return None;
             }
         }
-        verdict.since = Some(rfc3339(clock::wall()));
-        let before = self.verdict.replace(verdict.clone());
+        diagnosis.since = Some(rfc3339(clock::wall()));
+        let before = self.diagnosis.replace(diagnosis.clone());
         let was_found = before.is_some_and(|before| before.cause.is_found());
-        (was_found || verdict.cause.is_found()).then_some(verdict)
+        (was_found || diagnosis.cause.is_found()).then_some(diagnosis)
     }
 }
 

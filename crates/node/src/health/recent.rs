@@ -7,10 +7,12 @@
 //! The visits are sampled as one sum for the process, which no reload and no change of Turbo
 //! lowers. After an upgrade, the old process's visits are added until they are five minutes old.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use rustbalance_admin::SeriesKind;
+use rustbalance_status::sampler::{Counters as _, Sampler};
 use rustbalance_status::view::guard_links;
 use rustbalance_status::{BackendStatus, FullStatus, RecentStatus};
 use rustbalance_types::clock;
@@ -44,8 +46,7 @@ enum SampledCounter {
 type CounterSample = BTreeMap<SampledCounter, Vec<u64>>;
 
 /// The counters and the visits since the start, at one time.
-struct TimedSample {
-    at: Instant,
+struct RecentSample {
     counters: CounterSample,
     visits: VisitCounts,
 }
@@ -62,8 +63,8 @@ pub(crate) struct VisitSpan {
 pub(crate) struct RecentCounts {
     registry: Arc<ServiceRegistry>,
     listeners: Arc<Listeners>,
-    /// At most [`RECENT_SAMPLES_MAX`], oldest first.
-    samples: Mutex<VecDeque<TimedSample>>,
+    /// `None` before the first sample.
+    sampler: Mutex<Option<Sampler<RecentSample, RECENT_SAMPLES_MAX>>>,
     /// The spans that the old process of an upgrade has sent last, and when they arrived.
     inherited: Mutex<Option<(Instant, Vec<VisitSpan>)>>,
 }
@@ -73,7 +74,7 @@ impl RecentCounts {
         RecentCounts {
             registry: Arc::clone(registry),
             listeners: Arc::clone(listeners),
-            samples: Mutex::default(),
+            sampler: Mutex::default(),
             inherited: Mutex::default(),
         }
     }
@@ -91,8 +92,12 @@ impl RecentCounts {
     pub(crate) fn add_figures(&self, status: &mut FullStatus, now: Instant) {
         let current = sample(status);
         let spans = self.visit_spans(now);
-        let samples = self.samples.lock();
-        let increase = increase_since(&current, samples.front().map(|oldest| &oldest.counters));
+        let sampler = self.sampler.lock();
+        let samples = || sampler.iter().flat_map(Sampler::samples);
+        let increase = match samples().last() {
+            Some((_, oldest)) => current.since(&oldest.counters),
+            None => current.clone(),
+        };
         status.recent = summary(&increase, &spans);
         let percentiles = |key: SampledCounter| histogram::percentiles(increase.get(&key)?);
         for service in &mut status.services {
@@ -103,10 +108,10 @@ impl RecentCounts {
             }
         }
         let age_min = Duration::from_secs(RECENT_RATE_SECONDS_MIN);
-        let base = samples.iter().rfind(|old| now.saturating_duration_since(old.at) >= age_min);
-        let Some(TimedSample { at, counters: before, .. }) = base else { return };
-        let seconds = now.saturating_duration_since(*at).as_secs_f64();
-        let increase = increase_since(&current, Some(before));
+        let base = samples().find(|(at, _)| now.saturating_duration_since(*at) >= age_min);
+        let Some((at, before)) = base else { return };
+        let seconds = now.saturating_duration_since(at).as_secs_f64();
+        let increase = current.since(&before.counters);
         for link in &mut status.links {
             let bytes = increase.get(&SampledCounter::Link(link.number));
             let rate = |index: usize| Some((*bytes?.get(index)? as f64 / seconds) as u64);
@@ -121,10 +126,12 @@ impl RecentCounts {
     pub(crate) fn visit_spans(&self, now: Instant) -> Vec<VisitSpan> {
         let age_ms = |at: Instant| now.saturating_duration_since(at).as_millis() as u64;
         let mut spans = Vec::new();
-        let mut end = self.visits();
-        for TimedSample { at, visits, .. } in self.samples.lock().iter().rev() {
-            spans.push(VisitSpan { age_ms: age_ms(*at), visits: end.since(visits) });
-            end = visits.clone();
+        // Under the lock no sample can come that is newer than `end`.
+        let sampler = self.sampler.lock();
+        let mut end = &self.visits();
+        for (at, RecentSample { visits, .. }) in sampler.iter().flat_map(Sampler::samples) {
+            spans.push(VisitSpan { age_ms: age_ms(at), visits: end.since(visits) });
+            end = visits;
         }
         if let Some((arrived, inherited)) = &*self.inherited.lock() {
             let age_ms_max = RECENT_SAMPLES_MAX as u64 * RECENT_SAMPLE_SECONDS * 1000;
@@ -151,20 +158,22 @@ impl RecentCounts {
 
     fn note(&self, status: &FullStatus, at: Instant) {
         let (counters, visits) = (sample(status), self.visits());
-        let mut samples = self.samples.lock();
-        if samples.len() >= RECENT_SAMPLES_MAX {
-            samples.pop_front();
+        match &mut *self.sampler.lock() {
+            Some(sampler) => sampler.note(at, RecentSample { counters, visits }),
+            sampler @ None => {
+                // A listener may have had clients before the first sample.
+                let visits = VisitCounts::default();
+                *sampler = Some(Sampler::new(at, RecentSample { counters, visits }));
+            }
         }
-        // A listener may have had clients before the first sample.
-        let visits = if samples.is_empty() { VisitCounts::default() } else { visits };
-        samples.push_back(TimedSample { at, counters, visits });
     }
 
     /// Returns the visits to this process since its start.
     pub(crate) fn visits(&self) -> VisitCounts {
         let mut visits = self.registry.visits();
-        visits.totals.failed += self.listeners.streams_refused_total();
-        visits.totals.failed += self.registry.common().overload.refused_total();
+        visits.totals = (visits.totals)
+            .plus(SeriesKind::Failures, self.listeners.streams_refused_total())
+            .plus(SeriesKind::Failures, self.registry.common().overload.refused_total());
         visits
     }
 }
@@ -219,19 +228,6 @@ fn sample(status: &FullStatus) -> CounterSample {
     sample
 }
 
-/// Returns by how much each counter has grown. A counter that `before` lacks, or that has shrunk,
-/// has begun at 0 since then.
-fn increase_since(current: &CounterSample, before: Option<&CounterSample>) -> CounterSample {
-    let mut increase = current.clone();
-    for (key, counts) in &mut increase {
-        let Some(old) = before.and_then(|before| before.get(key)) else { continue };
-        if counts.iter().zip(old).all(|(count, old)| count >= old) {
-            counts.iter_mut().zip(old).for_each(|(count, old)| *count -= *old);
-        }
-    }
-    increase
-}
-
 /// Adds up the visits of all spans, and the increases of the other counters.
 fn summary(increase: &CounterSample, spans: &[VisitSpan]) -> RecentStatus {
     let mut visits = VisitCounts::default();
@@ -239,7 +235,7 @@ fn summary(increase: &CounterSample, spans: &[VisitSpan]) -> RecentStatus {
     let mut recent = RecentStatus::default();
     recent.seconds = spans.iter().map(|span| span.age_ms / 1000).max().unwrap_or(0);
     recent.served = visits.served;
-    recent.failed = visits.totals.failed;
+    recent.failed = visits.totals.get(SeriesKind::Failures);
     recent.refused = visits.refused;
     recent.rendezvous = histogram::percentiles(&visits.rendezvous);
     recent.last_served_at = visits.last_served_at;

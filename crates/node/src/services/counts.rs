@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use rustbalance_admin::VisitTotals;
+use rustbalance_admin::{SeriesCounts, SeriesKind};
 use rustbalance_onion::status::PublisherStatus;
 use rustbalance_onion::{InstanceEntry, Service};
 use rustbalance_proxy::ServiceProxy;
@@ -110,19 +110,19 @@ impl AddressCounts {
         service.circuits = proxy.circuits();
         service.pow = Some(self.pow.clone());
         let circuits = &service.circuits;
-        let totals = VisitTotals {
-            introductions: counters.introductions_total(),
-            invalid_introductions: counters.introductions_invalid_total(),
-            replays: counters.replays_refused_total(),
-            rendezvous: counters.rendezvous_total(),
-            failed: instance_failures(&instances) + service_failures(&service),
-            refused_streams: circuits.refused_streams_total
-                + circuits.refused_rate_total
-                + circuits.refused_banned_total
-                + circuits.ended_bytes_total,
-            bytes_in: counters.bytes_in_total(),
-            bytes_out: counters.bytes_out_total(),
-        };
+        let refused_streams = circuits.refused_streams_total
+            + circuits.refused_rate_total
+            + circuits.refused_banned_total
+            + circuits.ended_bytes_total;
+        let totals = SeriesCounts::default()
+            .plus(SeriesKind::Introductions, counters.introductions_total())
+            .plus(SeriesKind::FailedDecryptions, counters.introductions_invalid_total())
+            .plus(SeriesKind::Replays, counters.replays_refused_total())
+            .plus(SeriesKind::Rendezvous, counters.rendezvous_total())
+            .plus(SeriesKind::Failures, instance_failures(&instances) + service_failures(&service))
+            .plus(SeriesKind::RefusedStreams, refused_streams)
+            .plus(SeriesKind::BytesIn, counters.bytes_in_total())
+            .plus(SeriesKind::BytesOut, counters.bytes_out_total());
         VisitCounts {
             served: service.answers.answered_total,
             totals,

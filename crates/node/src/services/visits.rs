@@ -1,6 +1,7 @@
 //! [`VisitCounts`]: how many clients were served, and how many were not.
 
-use rustbalance_admin::VisitTotals;
+use rustbalance_admin::SeriesCounts;
+use rustbalance_status::sampler::Counters;
 use serde::{Deserialize, Serialize};
 
 /// The outcomes of the visits to one service or to several, since the start or in a span of time.
@@ -12,7 +13,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) struct VisitCounts {
     pub(crate) served: u64,
     /// What the dashboard's charts show, with the clients that have failed.
-    pub(crate) totals: VisitTotals,
+    pub(crate) totals: SeriesCounts,
     pub(crate) refused: u64,
     /// The counts of the histogram of the times to a rendezvous.
     pub(crate) rendezvous: Vec<u64>,
@@ -20,27 +21,23 @@ pub(crate) struct VisitCounts {
     pub(crate) last_served_at: Option<String>,
 }
 
-impl VisitCounts {
-    pub(crate) fn add(&mut self, more: &VisitCounts) {
-        self.combine(more, u64::saturating_add);
+impl Counters for VisitCounts {
+    fn since(&self, before: &VisitCounts) -> VisitCounts {
+        VisitCounts {
+            served: self.served.since(&before.served),
+            totals: self.totals.since(&before.totals),
+            refused: self.refused.since(&before.refused),
+            rendezvous: self.rendezvous.since(&before.rendezvous),
+            last_served_at: self.last_served_at.clone(),
+        }
+    }
+
+    fn add(&mut self, more: &VisitCounts) {
+        self.served.add(&more.served);
+        self.totals.add(&more.totals);
+        self.refused.add(&more.refused);
+        self.rendezvous.add(&more.rendezvous);
         // RFC 3339 timestamps sort as text in the order of their times.
         self.last_served_at = self.last_served_at.take().max(more.last_served_at.clone());
-    }
-
-    /// Returns the visits that have come since the counts were `before`.
-    pub(crate) fn since(&self, before: &VisitCounts) -> VisitCounts {
-        let mut increase = self.clone();
-        increase.combine(before, u64::saturating_sub);
-        increase
-    }
-
-    fn combine(&mut self, other: &VisitCounts, operation: fn(u64, u64) -> u64) {
-        self.served = operation(self.served, other.served);
-        self.totals.combine(&other.totals, operation);
-        self.refused = operation(self.refused, other.refused);
-        self.rendezvous.resize(self.rendezvous.len().max(other.rendezvous.len()), 0);
-        for (count, other) in self.rendezvous.iter_mut().zip(&other.rendezvous) {
-            *count = operation(*count, *other);
-        }
     }
 }

@@ -11,7 +11,8 @@ use rustbalance_types::sync::Mutex;
 use super::sample;
 use crate::{
     AdminCommand, AdminError, AdminErrorKind, Administered, BackendRequest, CircuitId,
-    LevelRefused, ProcessTotals, TurboCommand, VaultAnswer, VaultCommand, Verdict, VerdictRequest,
+    LevelRefused, ProcessTotals, SeriesKind, TurboCommand, VaultAnswer, VaultCommand, Verdict,
+    VerdictRequest,
 };
 
 /// The one circuit that is open.
@@ -32,7 +33,7 @@ impl Administered for SampleProcess {
 
     fn totals(&self) -> ProcessTotals {
         let mut totals = ProcessTotals::default();
-        totals.process.introductions = *self.introductions.lock();
+        totals.process = totals.process.plus(SeriesKind::Introductions, *self.introductions.lock());
         totals
     }
 

@@ -20,7 +20,7 @@ use crate::output::{bytes, variant_name};
 use crate::top::cells::Tone;
 use crate::top::palette::Palette;
 use crate::top::rows::{format_bytes, format_rate};
-use crate::top::sample::{StatusSample, StatusSamples};
+use crate::top::sample::{StatusSample, StatusSamples, total_count, total_rate};
 use crate::top::text::{join_fitting, truncate, truncate_middle, width, wrap};
 use crate::turbo::wanted_instances;
 
@@ -166,12 +166,12 @@ fn summary(service: &ServiceStatus, columns: usize, palette: Palette) -> String 
 
 fn traffic_items(samples: &StatusSamples) -> Vec<String> {
     let speed = |rate: Option<f64>| rate.map_or("-".to_owned(), |rate| format_bytes(rate) + "/s");
-    let clients = samples.total_rate(|instance| instance.introductions_total);
+    let clients = total_rate(samples, |instance| instance.introductions_total);
     vec![
-        format!("in {}", speed(samples.total_rate(|instance| instance.bytes_in_total))),
-        format!("out {}", speed(samples.total_rate(|instance| instance.bytes_out_total))),
-        format!("streams {}", samples.total_count(|instance| instance.streams_open)),
-        format!("circuits {}", samples.total_count(|instance| instance.rendezvous_open)),
+        format!("in {}", speed(total_rate(samples, |instance| instance.bytes_in_total))),
+        format!("out {}", speed(total_rate(samples, |instance| instance.bytes_out_total))),
+        format!("streams {}", total_count(samples, |instance| instance.streams_open)),
+        format!("circuits {}", total_count(samples, |instance| instance.rendezvous_open)),
         format!("new clients {}", clients.map_or("-".to_owned(), |rate| format_rate(rate) + "/s")),
     ]
 }

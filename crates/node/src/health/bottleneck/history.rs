@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
+use rustbalance_status::sampler::{Counters as _, Sampler};
 use rustbalance_status::{Bottleneck, FullStatus, InstanceStatus};
 use rustbalance_types::histogram::Durations;
 
@@ -29,10 +30,11 @@ pub(super) enum Counted {
     Requests,
     LateRequests,
     Unanswered,
-    /// For each data core: the milliseconds that it has worked, its probes, and the late probes.
+    /// For each data core: the milliseconds that it has worked, the tasks whose wait was timed, and
+    /// those of them that were late.
     BusyMs(u16),
-    Probes(u16),
-    LateProbes(u16),
+    TimedTasks(u16),
+    LateTasks(u16),
 }
 
 /// So many of so many.
@@ -59,19 +61,11 @@ pub(super) struct Evidence {
 
 /// The latest intervals.
 pub(super) struct EvidenceHistory {
-    /// The counters at the end of the latest interval, and that time.
-    totals: BTreeMap<Counted, u64>,
-    ended_at: Instant,
-    /// The newest first.
-    intervals: VecDeque<Interval>,
+    totals: Sampler<BTreeMap<Counted, u64>, { limits::INTERVALS_MAX + 1 }>,
+    /// The links' samples in each interval of the window, the newest first.
+    links: VecDeque<Vec<(u64, LinkEvidence)>>,
     /// The intervals since a cause was found that makes every rendezvous slow.
     since_nearer_cause: usize,
-}
-
-struct Interval {
-    span: Duration,
-    counts: BTreeMap<Counted, u64>,
-    links: Vec<(u64, LinkEvidence)>,
 }
 
 impl Fraction {
@@ -103,9 +97,8 @@ impl Evidence {
 impl EvidenceHistory {
     pub(super) fn new(status: &FullStatus, now: Instant) -> EvidenceHistory {
         EvidenceHistory {
-            totals: totals(status),
-            ended_at: now,
-            intervals: VecDeque::new(),
+            totals: Sampler::new(now, totals(status)),
+            links: VecDeque::new(),
             since_nearer_cause: usize::MAX,
         }
     }
@@ -117,23 +110,15 @@ impl EvidenceHistory {
         mut links: Vec<(u64, LinkEvidence)>,
         now: Instant,
     ) {
-        let before = std::mem::replace(&mut self.totals, totals(status));
-        // A sum shrinks when a service is removed. That interval then counts too little.
-        let growth = self.totals.iter().map(|(counted, total)| {
-            (*counted, total.saturating_sub(before.get(counted).copied().unwrap_or(0)))
-        });
+        self.totals.note(now, totals(status));
         links.retain(|(_, link)| link.samples.count + link.samples.creates > 0);
-        let span = now.saturating_duration_since(std::mem::replace(&mut self.ended_at, now));
-        self.intervals.push_front(Interval { span, counts: growth.collect(), links });
-        self.intervals.truncate(limits::INTERVALS_MAX);
-        if let Some(older) = self.intervals.get_mut(limits::WINDOW_INTERVALS) {
-            older.links = Vec::new();
-        }
+        self.links.push_front(links);
+        self.links.truncate(limits::WINDOW_INTERVALS);
         self.since_nearer_cause = self.since_nearer_cause.saturating_add(1);
     }
 
     /// Keeps the slow rendezvous that `cause` explains from counting against the relays later.
-    pub(super) fn note_verdict(&mut self, cause: Bottleneck) {
+    pub(super) fn note_cause(&mut self, cause: Bottleneck) {
         use Bottleneck::{Core, Flood, Guard, Uplink};
         if matches!(cause, Core | Flood | Guard | Uplink) {
             self.since_nearer_cause = 0;
@@ -142,15 +127,13 @@ impl EvidenceHistory {
 
     pub(super) fn evidence(&self) -> Evidence {
         let mut evidence = Evidence::default();
-        for interval in self.intervals.iter().take(limits::WINDOW_INTERVALS) {
-            evidence.span += interval.span;
-            for (counted, count) in &interval.counts {
-                *evidence.counts.entry(*counted).or_default() += count;
-            }
-            for (number, link) in &interval.links {
-                let known = evidence.links.entry(*number);
-                known.and_modify(|known| known.samples += link.samples).or_insert(*link);
-            }
+        for (span, counts) in self.totals.intervals().take(limits::WINDOW_INTERVALS) {
+            evidence.span += span;
+            evidence.counts.add(&counts);
+        }
+        for (number, link) in self.links.iter().flatten() {
+            let known = evidence.links.entry(*number);
+            known.and_modify(|known| known.samples += link.samples).or_insert(*link);
         }
         evidence.late_requests = self.share(Counted::LateRequests, Counted::Requests, usize::MAX);
         evidence.unanswered = self.share(Counted::Unanswered, Counted::Requests, usize::MAX);
@@ -164,12 +147,12 @@ impl EvidenceHistory {
     /// `intervals_max`.
     fn share(&self, part: Counted, whole: Counted, intervals_max: usize) -> Fraction {
         let mut share = Fraction::default();
-        for (age, interval) in self.intervals.iter().enumerate().take(intervals_max) {
+        for (age, (_, counts)) in self.totals.intervals().enumerate().take(intervals_max) {
             if age >= limits::WINDOW_INTERVALS && share.whole >= limits::SAMPLES_ENOUGH {
                 break;
             }
-            share.part += interval.counts.get(&part).unwrap_or(&0);
-            share.whole += interval.counts.get(&whole).unwrap_or(&0);
+            share.part += counts.get(&part).unwrap_or(&0);
+            share.whole += counts.get(&whole).unwrap_or(&0);
         }
         share
     }
@@ -186,8 +169,8 @@ fn totals(status: &FullStatus) -> BTreeMap<Counted, u64> {
     for core in &status.cores {
         let Some(number) = core.core else { continue };
         add(Counted::BusyMs(number), core.busy_ms.unwrap_or(0));
-        add(Counted::Probes(number), core.lag.count());
-        add(Counted::LateProbes(number), longer_than(&core.lag, limits::LAG_MS));
+        add(Counted::TimedTasks(number), core.lag.count());
+        add(Counted::LateTasks(number), longer_than(&core.lag, limits::LAG_MS));
     }
     for service in status.services.iter().filter(|service| !service.dashboard) {
         let answers = &service.answers;

@@ -20,7 +20,7 @@ pub(crate) struct CapacityAdvice {
     pub(crate) relays: String,
 }
 
-/// Returns the verdict, without its time. The counts come from `evidence`, and the states of the
+/// Returns the diagnosis, without its time. The counts come from `evidence`, and the states of the
 /// moment from `status`.
 pub(super) fn judge(
     evidence: &Evidence,
@@ -47,12 +47,12 @@ pub(super) fn judge(
     }
 }
 
-fn verdict(cause: Bottleneck, evidence: impl Into<String>, advice: &str) -> BottleneckStatus {
-    let mut verdict = BottleneckStatus::default();
-    verdict.cause = cause;
-    verdict.evidence = evidence.into();
-    verdict.advice = (!advice.is_empty()).then(|| advice.to_owned());
-    verdict
+fn diagnosis(cause: Bottleneck, evidence: impl Into<String>, advice: &str) -> BottleneckStatus {
+    let mut diagnosis = BottleneckStatus::default();
+    diagnosis.cause = cause;
+    diagnosis.evidence = evidence.into();
+    diagnosis.advice = (!advice.is_empty()).then(|| advice.to_owned());
+    diagnosis
 }
 
 /// Whether a share is more than the chance of a few clients.
@@ -70,7 +70,7 @@ fn core(
         let number = core.core?;
         let count = |counted: fn(u16) -> Counted| evidence.count(counted(number));
         let busy = Fraction::of(count(Counted::BusyMs), evidence.span.as_millis() as u64);
-        let late = Fraction::of(count(Counted::LateProbes), count(Counted::Probes));
+        let late = Fraction::of(count(Counted::LateTasks), count(Counted::TimedTasks));
         let has_cpu = status.capacity.as_ref().and_then(|capacity| capacity.cores_used_percent);
         let advice = if has_cpu >= Some(limits::HALF_PERCENT) { &advice.cores } else { STARVED };
         let text = if busy.reaches(limits::BUSY_PERCENT) {
@@ -83,7 +83,7 @@ fn core(
         } else {
             return None;
         };
-        Some(verdict(Bottleneck::Core, text, advice))
+        Some(diagnosis(Bottleneck::Core, text, advice))
     })
 }
 
@@ -95,21 +95,21 @@ fn links(evidence: &Evidence, advice: &CapacityAdvice) -> Option<BottleneckStatu
     Some(match trouble {
         LinkTrouble::Uplink(UplinkDirection::Sending, text) => {
             let advice = "add bandwidth for sending or a node, or make the pages smaller";
-            verdict(Bottleneck::Uplink, text, advice)
+            diagnosis(Bottleneck::Uplink, text, advice)
         }
         LinkTrouble::Uplink(UplinkDirection::Receiving, text) => {
             let advice = "add bandwidth for receiving or a node, or limit the size of uploads";
-            verdict(Bottleneck::Uplink, text, advice)
+            diagnosis(Bottleneck::Uplink, text, advice)
         }
         LinkTrouble::Relay { is_direct: false, evidence } => {
-            verdict(Bottleneck::Guard, evidence, &format!("if it lasts, {}", advice.relays))
+            diagnosis(Bottleneck::Guard, evidence, &format!("if it lasts, {}", advice.relays))
         }
         LinkTrouble::Relay { is_direct: true, evidence } => {
-            verdict(Bottleneck::Relays, evidence, "wait, since the clients choose these relays")
+            diagnosis(Bottleneck::Relays, evidence, "wait, since the clients choose these relays")
         }
         LinkTrouble::Unknown(text) => {
             let advice = "compare the machine's traffic with the rate of its uplink";
-            verdict(Bottleneck::Undecided, text, advice)
+            diagnosis(Bottleneck::Undecided, text, advice)
         }
     })
 }
@@ -122,7 +122,7 @@ fn refusals(evidence: &Evidence) -> Option<BottleneckStatus> {
     (is_refusing || throttled >= limits::EVENTS_MIN).then(|| {
         let text =
             format!("guards refused {refused} circuits, and {throttled} clients were held back");
-        verdict(Bottleneck::Guard, text, "look for another Tor process on this IP address")
+        diagnosis(Bottleneck::Guard, text, "look for another Tor process on this IP address")
     })
 }
 
@@ -132,11 +132,11 @@ fn admission(evidence: &Evidence, status: &FullStatus) -> Option<BottleneckStatu
     let dropped = Fraction::of(evidence.count(Counted::Dropped), introductions);
     if status.memory.refusing {
         let text = "new clients are refused because memory is short";
-        return Some(verdict(Bottleneck::Undecided, text, "raise memory_max, and restart"));
+        return Some(diagnosis(Bottleneck::Undecided, text, "raise memory_max, and restart"));
     }
     if status.open_files.is_some_and(|files| files.refusing) {
         let text = "streams are refused because the limit of open files is reached";
-        return Some(verdict(Bottleneck::Undecided, text, "raise LimitNOFILE, or `ulimit -n`"));
+        return Some(diagnosis(Bottleneck::Undecided, text, "raise LimitNOFILE, or `ulimit -n`"));
     }
     if is_marked(dropped, limits::DROPPED_PERCENT) {
         let text = format!("{}% of the introductions are dropped", dropped.percent());
@@ -147,10 +147,10 @@ fn admission(evidence: &Evidence, status: &FullStatus) -> Option<BottleneckStatu
 }
 
 fn flood(evidence: String) -> BottleneckStatus {
-    verdict(Bottleneck::Flood, evidence, "follow the runbook \"The service is under attack\"")
+    diagnosis(Bottleneck::Flood, evidence, "follow the runbook \"The service is under attack\"")
 }
 
-/// Returns the verdict on a flood, if one has caused what was `found`.
+/// Returns the diagnosis of a flood, if one has caused what was `found`.
 fn flood_behind(found: &BottleneckStatus, evidence: &Evidence) -> Option<BottleneckStatus> {
     let count = |counted| evidence.count(counted);
     let introductions = count(Counted::Introductions);
@@ -183,12 +183,12 @@ fn relays(
     };
     if is_marked(evidence.slow_rendezvous, limits::THIRD_PERCENT) {
         let advice = format!("if it lasts, {}", advice.relays);
-        return Some(verdict(Bottleneck::Relays, text(evidence.slow_rendezvous), &advice));
+        return Some(diagnosis(Bottleneck::Relays, text(evidence.slow_rendezvous), &advice));
     }
     let slow = evidence.slow_rendezvous_now();
     let advice = "look again in half a minute, since another cause has only just ended";
     is_marked(slow, limits::THIRD_PERCENT)
-        .then(|| verdict(Bottleneck::Undecided, text(slow), advice))
+        .then(|| diagnosis(Bottleneck::Undecided, text(slow), advice))
 }
 
 fn backend(evidence: &Evidence, status: &FullStatus) -> Option<BottleneckStatus> {
@@ -209,7 +209,11 @@ fn backend(evidence: &Evidence, status: &FullStatus) -> Option<BottleneckStatus>
         "a port has no backend that is up".to_owned()
     } else if let Some(queued @ 1..) = backends().map(|backend| backend.queued).max() {
         let text = format!("{queued} streams wait for a free backend");
-        return Some(verdict(Bottleneck::Backend, text, "add a backend, or raise connections_max"));
+        return Some(diagnosis(
+            Bottleneck::Backend,
+            text,
+            "add a backend, or raise connections_max",
+        ));
     } else if is_marked(evidence.late_requests, limits::SOME_PERCENT) {
         let seconds = limits::SLOW_MS / 1000;
         format!("{} of {whole} requests waited over {seconds} s for their backend", part.min(whole))
@@ -223,12 +227,12 @@ fn backend(evidence: &Evidence, status: &FullStatus) -> Option<BottleneckStatus>
     } else {
         return None;
     };
-    Some(verdict(Bottleneck::Backend, text, ADVICE))
+    Some(diagnosis(Bottleneck::Backend, text, ADVICE))
 }
 
-/// Returns the verdict if nothing that we measure is slow.
+/// Returns the diagnosis if nothing that we measure is slow.
 fn without_cause(status: &FullStatus, advice: &CapacityAdvice) -> BottleneckStatus {
-    let undecided = |evidence, advice| verdict(Bottleneck::Undecided, evidence, advice);
+    let undecided = |evidence, advice| diagnosis(Bottleneck::Undecided, evidence, advice);
     if status.services.iter().any(|service| !service.serving.serves()) {
         return undecided("a service cannot be reached", "run `rustbalance status --ready`");
     }
@@ -239,5 +243,5 @@ fn without_cause(status: &FullStatus, advice: &CapacityAdvice) -> BottleneckStat
         CapacityLimit::Cores => format!("for more room, {}", advice.cores),
         _ => format!("for more room, {}", advice.relays),
     });
-    verdict(Bottleneck::Nothing, "no client waits long", &advice.unwrap_or_default())
+    diagnosis(Bottleneck::Nothing, "no client waits long", &advice.unwrap_or_default())
 }

@@ -1,4 +1,4 @@
-//! Proves that each kind of evidence gets its verdict, and that weak evidence gets none.
+//! Proves that each kind of evidence gets its diagnosis, and that weak evidence gets none.
 
 use std::time::Duration;
 
@@ -46,12 +46,12 @@ fn with_links(links: &[LinkSamples]) -> Evidence {
     Evidence { span: Duration::from_secs(20), links, ..Evidence::default() }
 }
 
-fn verdict_of(evidence: &Evidence, document: Value) -> BottleneckStatus {
+fn diagnosis_of(evidence: &Evidence, document: Value) -> BottleneckStatus {
     judge(evidence, &testing::status(document), &CapacityAdvice::default())
 }
 
 fn cause(evidence: &Evidence) -> Bottleneck {
-    verdict_of(evidence, document()).cause
+    diagnosis_of(evidence, document()).cause
 }
 
 #[test]
@@ -122,7 +122,7 @@ fn a_slow_backend_is_named_beside_a_full_link_and_one_in_maintenance_is_not_blam
     evidence.late_requests = Fraction::of(12, 40);
     assert_eq!(cause(&evidence), Backend);
     evidence.links = with_links(&[LOSSY, LOSSY]).links;
-    let both = verdict_of(&evidence, document());
+    let both = diagnosis_of(&evidence, document());
     assert!(both.cause == Uplink && both.evidence.contains("12 of 40 requests"), "{both:?}");
     for (state, expected) in [("down", Backend), ("maintenance", Undecided)] {
         let mut document = document();
@@ -130,7 +130,7 @@ fn a_slow_backend_is_named_beside_a_full_link_and_one_in_maintenance_is_not_blam
         service["backends"][0]["state"] = json!(state);
         service["serving"] =
             json!({ "level": "down", "ports": [{ "port": 80, "step": "backend" }] });
-        assert_eq!(verdict_of(&with_links(&[]), document).cause, expected);
+        assert_eq!(diagnosis_of(&with_links(&[]), document).cause, expected);
     }
 }
 
@@ -155,7 +155,7 @@ fn a_quiet_service_looks_further_back_but_not_past_a_nearer_cause() {
     let evidence = history.evidence();
     assert_eq!([evidence.late_requests, evidence.slow_rendezvous], [Fraction::of(5, 5); 2]);
     assert_eq!(evidence.span, Duration::from_secs(20));
-    history.note_verdict(Guard);
+    history.note_cause(Guard);
     (31..=42).for_each(|interval| add(&mut history, interval));
     let evidence = history.evidence();
     assert_eq!(
@@ -165,13 +165,13 @@ fn a_quiet_service_looks_further_back_but_not_past_a_nearer_cause() {
 }
 
 #[test]
-fn a_verdict_changes_when_two_judgements_agree_and_only_a_cause_is_logged() {
+fn a_diagnosis_changes_when_two_judgements_agree_and_only_a_cause_is_logged() {
     let mut reported = Reported::default();
     let mut note = |cause| {
-        let mut verdict = BottleneckStatus::default();
-        verdict.cause = cause;
-        let is_logged = reported.note(verdict).is_some();
-        (reported.verdict.as_ref().map(|verdict| verdict.cause), is_logged)
+        let mut diagnosis = BottleneckStatus::default();
+        diagnosis.cause = cause;
+        let is_logged = reported.note(diagnosis).is_some();
+        (reported.diagnosis.as_ref().map(|diagnosis| diagnosis.cause), is_logged)
     };
     for (judged, shown, is_logged) in [
         (Undecided, Undecided, false),

@@ -255,7 +255,7 @@ async fn the_counts_agree_with_the_visits_across_reloads_turbo_and_upgrades() {
             }
             visits.extend(visit.map(|outcome| (step, outcome)));
             for each in old.iter().chain([&process]) {
-                let last = each.recent.samples.lock().back().map_or(now, |sample| sample.at);
+                let last = each.recent.sampler.lock().as_ref().map_or(now, |it| it.latest_at);
                 if (now - last).as_secs() == RECENT_SAMPLE_SECONDS {
                     each.recent.note(&FullStatus::default(), now);
                 }

@@ -7,8 +7,9 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use rustbalance_admin::VisitTotals;
+use rustbalance_admin::SeriesCounts;
 use rustbalance_config::{DASHBOARD_SERVICE, DASHBOARD_SOCKET};
+use rustbalance_status::sampler::Counters as _;
 
 use super::{ServiceRegistry, ServiceShared};
 use crate::services::counts::AddressCounts;
@@ -67,11 +68,11 @@ impl ServiceRegistry {
     }
 
     /// Returns the totals of each address that has a generation, also one that only drains.
-    pub(crate) fn totals_by_address(&self) -> BTreeMap<String, VisitTotals> {
-        let mut totals = BTreeMap::<String, VisitTotals>::new();
+    pub(crate) fn totals_by_address(&self) -> BTreeMap<String, SeriesCounts> {
+        let mut totals = BTreeMap::<String, SeriesCounts>::new();
         for (service, counts) in self.sums(&self.ended.lock()).values() {
             let more = counts.visits(&service.proxy).totals;
-            totals.entry(service.onion.clone()).or_default().combine(&more, u64::saturating_add);
+            totals.entry(service.onion.clone()).or_default().add(&more);
         }
         totals
     }

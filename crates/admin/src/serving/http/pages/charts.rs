@@ -4,10 +4,10 @@
 
 use maud::{Html, html};
 
-use super::history::{Series, SeriesKind};
+use super::history::Series;
 use super::parts::table_head;
 use super::words::{bytes, count};
-use crate::limits;
+use crate::{SeriesKind, limits};
 
 /// Height of a chart in pixels. It matches the style sheet's class `h48`.
 const HEIGHT: u64 = 48;

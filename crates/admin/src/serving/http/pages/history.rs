@@ -10,82 +10,12 @@ use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 use rustbalance_status::failures::listener_failures;
-use rustbalance_status::{CoreStatus, Engine, FullStatus, InstanceStatus, ServiceStatus};
+use rustbalance_status::sampler::{Counters as _, Sampler};
+use rustbalance_status::{CoreStatus, Engine, FullStatus, ServiceStatus};
 use serde::{Deserialize, Serialize};
 
 use super::node_history::{NodeCondition, NodeHistory, NodeRow};
-use crate::{ProcessTotals, VisitTotals, limits};
-
-/// The quantities that the history counts. An upgrade passes the counts on by position, so a new
-/// kind goes to the end.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum SeriesKind {
-    /// Introductions that arrived.
-    Introductions,
-    /// Rendezvous circuits that were built.
-    Rendezvous,
-    /// Introductions that led to no rendezvous, and streams that were refused or got no answer.
-    Failures,
-    /// Payload bytes from clients.
-    BytesIn,
-    /// Payload bytes to clients.
-    BytesOut,
-    /// Introductions that could not be decrypted.
-    FailedDecryptions,
-    /// Introductions and rendezvous cookies that had been seen before.
-    Replays,
-    /// Client circuits that were closed to free memory.
-    ClosedForMemory,
-    /// Uses of an overused rendezvous point: a relay that clients choose far more often than its
-    /// consensus weight explains.
-    OverusedRendezvous,
-    /// Traffic that may be an attacker's signal to a guard: circuits with a useless cell, and
-    /// oversized answers of HSDirs.
-    GuardSignals,
-    /// Periods without any link to a relay, or in which all circuits to clients failed.
-    Outages,
-    /// Streams that were refused because their circuit is banned, or broke a limit.
-    RefusedStreams,
-}
-
-/// Number of [`SeriesKind`]s.
-const KINDS: usize = SeriesKind::RefusedStreams as usize + 1;
-
-/// One count for each [`SeriesKind`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct SeriesCounts([u64; KINDS]);
-
-impl SeriesCounts {
-    fn of(totals: &VisitTotals) -> SeriesCounts {
-        SeriesCounts::default()
-            .with(SeriesKind::Introductions, totals.introductions)
-            .with(SeriesKind::Rendezvous, totals.rendezvous)
-            .with(SeriesKind::Failures, totals.failed)
-            .with(SeriesKind::BytesIn, totals.bytes_in)
-            .with(SeriesKind::BytesOut, totals.bytes_out)
-            .with(SeriesKind::FailedDecryptions, totals.invalid_introductions)
-            .with(SeriesKind::Replays, totals.replays)
-            .with(SeriesKind::RefusedStreams, totals.refused_streams)
-    }
-
-    pub(super) fn get(&self, kind: SeriesKind) -> u64 {
-        self.0[kind as usize]
-    }
-
-    fn with(mut self, kind: SeriesKind, number: u64) -> SeriesCounts {
-        self.0[kind as usize] = number;
-        self
-    }
-
-    fn add(&mut self, other: &SeriesCounts) {
-        self.0.iter_mut().zip(other.0).for_each(|(sum, more)| *sum = sum.saturating_add(more));
-    }
-
-    /// Returns the increase of each count since `before`, or 0 where a count has decreased.
-    fn since(&self, before: &SeriesCounts) -> SeriesCounts {
-        SeriesCounts(std::array::from_fn(|kind| self.0[kind].saturating_sub(before.0[kind])))
-    }
-}
+use crate::{ProcessTotals, SeriesCounts, SeriesKind, limits};
 
 const INTERVALS_PER_MINUTE: u64 = 60 / limits::HTTP_HISTORY_INTERVAL_SECONDS;
 
@@ -191,25 +121,25 @@ pub(super) struct InstanceRates {
     pub(super) cpu_percent: Option<u64>,
 }
 
-/// The latest sample of one instance.
-#[derive(Clone, Debug, Default)]
-struct InstanceSample {
-    /// The instance's bytes since its start.
-    bytes: SeriesCounts,
-    /// The CPU time of the instance's core, in milliseconds.
-    cpu_ms: Option<u64>,
-    /// The rates since the sample before this one.
-    rates: InstanceRates,
+/// What is sampled of each instance.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum InstanceTotal {
+    BytesIn,
+    BytesOut,
+    /// The CPU time of the instance's core.
+    CpuMs,
 }
+
+/// The last two samples, by the time since the Unix epoch. All counters begin at 0.
+type WallSampler<S> = Sampler<S, 2, Duration>;
 
 /// The history of one service.
 #[derive(Clone, Debug, Default)]
 struct ServiceHistory {
     intervals: Intervals,
-    /// The latest values of the service's counters.
-    counters: SeriesCounts,
-    /// The latest sample of each instance, by instance id.
-    instances: BTreeMap<u16, InstanceSample>,
+    totals: WallSampler<SeriesCounts>,
+    /// The known totals of each instance, by its id.
+    instances: WallSampler<BTreeMap<(u16, InstanceTotal), u64>>,
 }
 
 /// The last hour of the process and of its services.
@@ -224,8 +154,7 @@ pub(crate) struct History {
     /// The sum over the whole process. It includes services that have been removed since, and not
     /// the dashboard's own onion service.
     process: Intervals,
-    /// The latest values of the process's counters.
-    counters: SeriesCounts,
+    totals: WallSampler<SeriesCounts>,
     /// The history of each service in the latest sample, by its onion address.
     services: BTreeMap<String, ServiceHistory>,
     /// The history of each node of the cluster.
@@ -242,32 +171,31 @@ impl History {
     /// Record a sample that was taken at the time `at`. All counters begin at 0, so the first
     /// sample adds everything that the process has counted.
     pub(crate) fn note(&mut self, at: SystemTime, status: &FullStatus, totals: &ProcessTotals) {
-        let (new_minutes, elapsed) = self.advance_to(at);
+        let (new_minutes, at) = (self.advance_to(at), unix_time(at));
         if let Some(cluster) = &status.cluster {
             self.nodes.record(cluster, new_minutes);
         }
         // `defence_total` counts the findings of each check for guard discovery attacks.
         let findings = |check: &str| status.defence_total.get(check).copied().unwrap_or(0);
-        let current = SeriesCounts::of(&totals.process)
-            .with(SeriesKind::ClosedForMemory, status.memory.circuits_closed_total)
-            .with(SeriesKind::OverusedRendezvous, findings("rendezvous_point"))
-            .with(SeriesKind::GuardSignals, findings("dropped_cell") + findings("hsdir_bytes"))
-            .with(SeriesKind::Outages, findings("no_link") + findings("circuits_failing"));
-        let mut increase = current.since(&std::mem::replace(&mut self.counters, current));
+        let current = totals
+            .process
+            .plus(SeriesKind::ClosedForMemory, status.memory.circuits_closed_total)
+            .plus(SeriesKind::OverusedRendezvous, findings("rendezvous_point"))
+            .plus(SeriesKind::GuardSignals, findings("dropped_cell") + findings("hsdir_bytes"))
+            .plus(SeriesKind::Outages, findings("no_link") + findings("circuits_failing"));
+        let mut increase = self.totals.advance(at, current);
         self.services.retain(|onion, _| totals.services.contains_key(onion));
         let listed = BTreeMap::from_iter(status.services.iter().map(|each| (&each.onion, each)));
         for (onion, totals) in &totals.services {
             let history = self.services.entry(onion.clone()).or_default();
-            let mut current = SeriesCounts::of(totals);
+            let mut current = *totals;
             let mut service_increase = SeriesCounts::default();
             if let Some(service) = listed.get(onion) {
-                let failed = totals.failed + listener_failures(status, service);
-                current = current.with(SeriesKind::Failures, failed);
-                service_increase = history.record_instances(service, &status.cores, elapsed);
+                current = current.plus(SeriesKind::Failures, listener_failures(status, service));
+                service_increase = history.record_instances(service, &status.cores, at);
                 increase.add(&service_increase);
             }
-            service_increase
-                .add(&current.since(&std::mem::replace(&mut history.counters, current)));
+            service_increase.add(&history.totals.advance(at, current));
             history.intervals.add(&service_increase, 0, self.newest);
         }
         self.process.add(&increase, 0, self.newest);
@@ -292,14 +220,14 @@ impl History {
     }
 
     /// Store `at` as the time of the latest sample. Returns how many minutes have begun since the
-    /// previous sample, and the time since then. Both are zero if the clock was set back.
-    fn advance_to(&mut self, at: SystemTime) -> (usize, Duration) {
+    /// previous sample: none if the clock was set back.
+    fn advance_to(&mut self, at: SystemTime) -> usize {
         let before = self.sampled_at.replace(at).unwrap_or(at);
-        let interval = |time| unix_seconds(time) / limits::HTTP_HISTORY_INTERVAL_SECONDS;
+        let interval = |time| unix_time(time).as_secs() / limits::HTTP_HISTORY_INTERVAL_SECONDS;
         let begun = interval(at).saturating_sub(interval(before)).min(INTERVALS_MAX);
         self.newest = self.newest.saturating_add_unsigned(begun);
         self.covered = (self.covered + begun).clamp(1, INTERVALS_MAX);
-        (minutes_begun(before, at), at.duration_since(before).unwrap_or_default())
+        minutes_begun(before, at)
     }
 
     /// Adds intervals up to minutes.
@@ -336,18 +264,25 @@ impl History {
 
     /// Returns the latest rates of an instance of the service with this address.
     pub(super) fn instance_rates(&self, onion: &str, instance: u16) -> InstanceRates {
-        let sample = self.services.get(onion).and_then(|found| found.instances.get(&instance));
-        sample.map(|sample| sample.rates).unwrap_or_default()
+        let rate = |total: InstanceTotal| {
+            let instances = &self.services.get(onion)?.instances;
+            Some(instances.rate(|totals| totals.get(&(instance, total)).copied())? as u64)
+        };
+        InstanceRates {
+            bytes_in: rate(InstanceTotal::BytesIn),
+            bytes_out: rate(InstanceTotal::BytesOut),
+            cpu_percent: rate(InstanceTotal::CpuMs).map(|ms| (ms / 10).min(100)),
+        }
     }
 }
 
 /// Returns the number of whole minutes since the Unix epoch.
 pub(super) fn unix_minute(time: SystemTime) -> u64 {
-    unix_seconds(time) / 60
+    unix_time(time).as_secs() / 60
 }
 
-fn unix_seconds(time: SystemTime) -> u64 {
-    time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs()
+fn unix_time(time: SystemTime) -> Duration {
+    time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default()
 }
 
 /// Returns how many minutes have begun after `before`, up to `at`.
@@ -356,60 +291,31 @@ fn minutes_begun(before: SystemTime, at: SystemTime) -> usize {
 }
 
 impl ServiceHistory {
-    /// Record a sample of the service's instances, taken `elapsed` after the previous sample.
-    /// Returns the bytes of its C tor daemons since then, which are in no [`VisitTotals`].
+    /// Record a sample of the service's instances. Returns the bytes of its C tor daemons since the
+    /// previous one, which are in no [`ProcessTotals`].
     fn record_instances(
         &mut self,
         service: &ServiceStatus,
         cores: &[CoreStatus],
-        elapsed: Duration,
+        at: Duration,
     ) -> SeriesCounts {
-        let mut increase = SeriesCounts::default();
-        let mut previous = std::mem::take(&mut self.instances);
-        for instance in &service.instances {
-            let before = previous.remove(&instance.id);
-            let runs_instance =
-                |core: &&CoreStatus| core.core.is_some() && core.core == instance.core;
-            let cpu_ms = cores.iter().find(runs_instance).and_then(|core| core.cpu_ms);
-            let sample = InstanceSample::new(before.as_ref(), instance, cpu_ms, elapsed);
-            if instance.engine == Engine::Ctor {
-                increase.add(&sample.bytes.since(&before.unwrap_or_default().bytes));
-            }
-            self.instances.insert(instance.id, sample);
-        }
-        increase
-    }
-}
-
-impl InstanceSample {
-    /// Returns a sample of `instance`, taken `elapsed` after the sample `before`.
-    fn new(
-        before: Option<&InstanceSample>,
-        instance: &InstanceStatus,
-        cpu_ms: Option<u64>,
-        elapsed: Duration,
-    ) -> InstanceSample {
-        let bytes = SeriesCounts::default()
-            .with(SeriesKind::BytesIn, instance.bytes_in_total.unwrap_or_default())
-            .with(SeriesKind::BytesOut, instance.bytes_out_total.unwrap_or_default());
-        let Some(before) = before else {
-            return InstanceSample { bytes, cpu_ms, rates: InstanceRates::default() };
+        let totals = service.instances.iter().flat_map(|instance| {
+            let core = cores.iter().find(|core| core.core.is_some() && core.core == instance.core);
+            [
+                ((instance.id, InstanceTotal::BytesIn), instance.bytes_in_total),
+                ((instance.id, InstanceTotal::BytesOut), instance.bytes_out_total),
+                ((instance.id, InstanceTotal::CpuMs), core.and_then(|core| core.cpu_ms)),
+            ]
+        });
+        let known = totals.filter_map(|(key, total)| Some((key, total?)));
+        let increase = self.instances.advance(at, known.collect());
+        let daemons = || service.instances.iter().filter(|each| each.engine == Engine::Ctor);
+        let sum = |total: InstanceTotal| -> u64 {
+            daemons().filter_map(|daemon| increase.get(&(daemon.id, total))).sum()
         };
-        let delta = bytes.since(&before.bytes);
-        let elapsed_ms = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
-        // Converts `number`, counted during `elapsed`, to a rate per `unit_ms` milliseconds.
-        let rate = |unit_ms: u64, number: u64| {
-            let scaled = u128::from(number) * u128::from(unit_ms);
-            u64::try_from(scaled.checked_div(u128::from(elapsed_ms))?).ok()
-        };
-        let byte_rate = |total: Option<u64>, kind| total.and_then(|_| rate(1000, delta.get(kind)));
-        let busy_ms = cpu_ms.zip(before.cpu_ms).map(|(now, before)| now.saturating_sub(before));
-        let rates = InstanceRates {
-            bytes_in: byte_rate(instance.bytes_in_total, SeriesKind::BytesIn),
-            bytes_out: byte_rate(instance.bytes_out_total, SeriesKind::BytesOut),
-            cpu_percent: busy_ms.and_then(|busy| rate(100, busy)).map(|share| share.min(100)),
-        };
-        InstanceSample { bytes, cpu_ms, rates }
+        SeriesCounts::default()
+            .plus(SeriesKind::BytesIn, sum(InstanceTotal::BytesIn))
+            .plus(SeriesKind::BytesOut, sum(InstanceTotal::BytesOut))
     }
 }
 

@@ -7,14 +7,14 @@ use maud::{Html, html};
 use rustbalance_status::view::{StateLabel, service_label};
 use rustbalance_status::{ClusterStatus, EventStatus, FullStatus, LinkStatus, ServiceState};
 
-use super::history::{Series, SeriesKind};
+use super::history::Series;
 use super::parts::table_head;
 use super::view::PageView;
 use super::words::{
     StateGrade, UNKNOWN, byte_rate, bytes, count, count_or_unknown, label, plural, state_label,
     time_of_day, time_until, truncate,
 };
-use crate::limits;
+use crate::{SeriesKind, limits};
 
 /// Introductions count as a flood above this multiple of their usual number.
 const FLOOD_FACTOR: u64 = 4;

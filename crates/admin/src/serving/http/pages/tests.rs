@@ -15,7 +15,7 @@ use super::view::PageView;
 use super::{
     ActionNotice, Confirmation, History, SCRIPT, STYLE, confirm, dashboard, live, login, refusal,
 };
-use crate::{ProcessTotals, VisitTotals, limits};
+use crate::{ProcessTotals, SeriesCounts, SeriesKind, limits};
 
 /// Ends every context of HTML that it could stand in.
 const HOSTILE: &str = "\"'><script>alert(1)</script><!-- &amp; </title></textarea>";
@@ -265,8 +265,9 @@ fn charts_show_what_was_noted() {
         for instance in &mut status.services[0].instances {
             instance.bytes_out_total = Some(tick * 5_000_000);
         }
-        let (introductions, bytes_out) = (tick * 30, tick * 15_000_000);
-        let process = VisitTotals { introductions, bytes_out, ..VisitTotals::default() };
+        let process = SeriesCounts::default()
+            .plus(SeriesKind::Introductions, tick * 30)
+            .plus(SeriesKind::BytesOut, tick * 15_000_000);
         let totals = ProcessTotals { process, services: [("plain".to_owned(), process)].into() };
         history.note(begin + Duration::from_secs(tick * 10), &status, &totals);
     }

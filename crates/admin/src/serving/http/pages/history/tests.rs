@@ -7,8 +7,8 @@ use rand::{RngExt as _, SeedableRng as _};
 use rustbalance_status::{FullStatus, testing};
 use serde_json::json;
 
-use super::{History, INTERVALS_MAX, InstanceRates, SeriesKind};
-use crate::{ProcessTotals, VisitTotals};
+use super::{History, INTERVALS_MAX, InstanceRates};
+use crate::{ProcessTotals, SeriesCounts, SeriesKind};
 
 /// So many seconds after some full minute.
 fn at(seconds: u64) -> SystemTime {
@@ -17,7 +17,7 @@ fn at(seconds: u64) -> SystemTime {
 
 /// Notes the introductions of the process, and of each service by its address.
 fn note(history: &mut History, seconds: u64, process: u64, services: &[(&str, u64)]) {
-    let totals = |introductions| VisitTotals { introductions, ..VisitTotals::default() };
+    let totals = |count| SeriesCounts::default().plus(SeriesKind::Introductions, count);
     let services = services.iter().map(|(onion, count)| ((*onion).to_owned(), totals(*count)));
     let totals = ProcessTotals { process: totals(process), services: services.collect() };
     history.note(at(seconds), &FullStatus::default(), &totals);
@@ -28,7 +28,7 @@ fn note_instance(history: &mut History, seconds: u64, engine: &str, bytes: u64, 
     let instance = json!({ "engine": engine, "core": 0, "bytes_out_total": bytes });
     let status = testing::status(json!({ "cores": [{ "core": 0, "cpu_ms": cpu_ms }],
         "services": [{ "onion": "a", "instances": [instance] }] }));
-    let services = [("a".to_owned(), VisitTotals::default())].into();
+    let services = [("a".to_owned(), SeriesCounts::default())].into();
     history.note(at(seconds), &status, &ProcessTotals { services, ..ProcessTotals::default() });
 }
 
