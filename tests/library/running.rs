@@ -11,9 +11,12 @@ use std::error::Error as _;
 use std::io;
 use std::process::Command;
 
-use rustbalance::{ConfigBuilder, Error, ErrorKind, FullConfig, Launch, Notice, Running};
+use kit::{Answer, NO_NETWORK, Place};
+use rustbalance::{
+    ConfigBuilder, Error, ErrorKind, FullConfig, Launch, MasterKey, Notice, Running,
+};
+use support::embedded::KeptKey;
 use support::occupied_address;
-use support::program::{NO_NETWORK, Place};
 
 /// Write a configuration whose one service has this backend, with `tables` after the service.
 fn configure(place: &Place, backend: &str, tables: &str) {
@@ -30,6 +33,10 @@ fn load(place: &Place) -> FullConfig {
 /// Load and start as a program does, with one error type for both.
 fn spawn(place: &Place) -> Result<Running, Error> {
     Launch::new_full(FullConfig::load(&place.path("rustbalance.toml"))?).spawn(drop)
+}
+
+fn master(key: &KeptKey) -> MasterKey {
+    MasterKey::from_pem(&key.pem).expect("OpenSSL has made a key")
 }
 
 fn refusal(place: &Place) -> Error {
@@ -80,10 +87,10 @@ fn each_thing_that_an_operator_has_to_mend_has_its_kind() {
 
     configure(&place, "hello = true", "");
     let config = load(&place);
-    std::fs::write(place.path("state"), "").expect("the place is writable");
+    place.write("state", "");
     let error = Launch::new_full(config.clone()).spawn(drop).expect_err("`state` is a file");
     assert_eq!(error.kind(), ErrorKind::StateDir, "{error}");
-    std::fs::remove_file(place.path("state")).expect("the file is there");
+    place.remove("state");
 
     let running = spawn(&place).expect("no network is needed");
     assert_eq!(refusal(&place).kind(), ErrorKind::AlreadyRunning);
@@ -94,7 +101,7 @@ fn each_thing_that_an_operator_has_to_mend_has_its_kind() {
     assert_eq!(error.problems(), ["no service would be left"]);
     assert_eq!((error.kind(), error.is_transient()), (ErrorKind::Config, false));
 
-    std::fs::remove_file(place.path("state/main.key")).expect("the start has made a key");
+    place.remove("state/main.key");
     let error = running.reconfigure(&config, drop).expect_err("the key is gone");
     assert_eq!((error.kind(), error.is_transient()), (ErrorKind::Key, false), "{error}");
 }
@@ -135,17 +142,21 @@ fn a_notice_prints_as_a_sentence_for_the_operator() {
     assert_eq!(Notice::Warning("the disk is full".to_owned()).to_string(), "the disk is full");
 }
 
-/// Asks cargo which of arti's crates a build of our crate `name` needs, with all its features.
+/// Returns the dependencies of a package of ours with all its features, each with its own features.
+fn dependencies(package: &str) -> String {
+    let mut tree = Command::new(env!("CARGO"));
+    tree.args(["tree", "--frozen", "--all-features", "--edges=no-dev", "--prefix=none"]);
+    Answer::of(tree.args(["--format={p} {f}", "--package", package])).ok()
+}
+
 fn arti_crates_below(name: &str) -> Vec<String> {
-    let tree = Command::new(env!("CARGO"))
-        .args(["tree", "--frozen", "--all-features", "--edges=no-dev", "--prefix=none"])
-        .arg(format!("--package=rustbalance-{name}"))
-        .output()
-        .expect("cargo runs");
-    assert!(tree.status.success(), "{}", String::from_utf8_lossy(&tree.stderr));
     let prefixes = ["arti", "tor-", "fs-mistrust", "safelog"];
     let is_of_arti = |line: &&str| prefixes.iter().any(|prefix| line.starts_with(prefix));
-    String::from_utf8_lossy(&tree.stdout).lines().filter(is_of_arti).map(str::to_owned).collect()
+    dependencies(&format!("rustbalance-{name}"))
+        .lines()
+        .filter(is_of_arti)
+        .map(String::from)
+        .collect()
 }
 
 #[test]

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use futures::executor::block_on;
+use kit::Place;
+use kit::wait_until;
 use rustbalance::status::{KeysState, RouletteLevel};
 use rustbalance::{
     ClusterBuilder, ClusterGrant, ConfigBuilder, Error, ErrorKind, Event, Launch, PortBuilder,
     Running, ServiceBuilder,
 };
-use rustbalance_lab::wait_until;
 use support::embedded::KeptKey;
-use support::program::Place;
 use tokio::task::unconstrained;
 
 /// Returns a function that starts the node, with the key if there is one.
@@ -23,12 +23,13 @@ fn node(
         .key_from_cluster()
         .authorized_clients(place.path(name).join("clients"))
         .port(PortBuilder::new(80).set("hello", true));
-    let cluster = ClusterBuilder::new(support::free_address()).name(name);
+    let cluster = ClusterBuilder::new(kit::free_address()).name(name);
     let builder = ConfigBuilder::new(place.path(name)).service(service).cluster(cluster);
     let config = adapt(builder).build_full().expect("the settings are right");
     move |key| {
         let launch = Launch::new_full(config.clone());
-        let launch = key.into_iter().fold(launch, |launch, key| launch.key("main", key.master()));
+        let launch =
+            key.into_iter().fold(launch, |launch, key| launch.key("main", super::master(key)));
         launch.spawn_without_tor(drop).expect("the node starts").0
     }
 }
@@ -110,7 +111,7 @@ async fn a_key_that_is_provided_right_after_a_start_lifts_the_clusters_lock() ->
     a.lock_cluster_keys(true).await?;
     drop(a);
     let a = start_a(None);
-    a.provide_key("main", key.master())?;
+    a.provide_key("main", super::master(&key))?;
     wait_for(&b, |event| matches!(event, Event::Keys { state: KeysState::Open, .. })).await;
     Ok(())
 }

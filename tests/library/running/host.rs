@@ -1,12 +1,11 @@
 //! The library leaves its host alone, and the host cannot change what guards see.
 
-use std::process::Command;
 use std::sync::Arc;
 
+use kit::Place;
 use rustbalance::{Launch, MasterKey, RedactingWriter};
 use rustls::crypto::{CryptoProvider, ring};
 use support::client_hello;
-use support::program::Place;
 
 #[test]
 fn guards_see_the_binarys_client_hello_whichever_provider_the_program_has() {
@@ -30,12 +29,7 @@ fn guards_see_the_binarys_client_hello_whichever_provider_the_program_has() {
 
 #[test]
 fn no_feature_of_ours_removes_a_programs_log_lines() {
-    let tree = Command::new(env!("CARGO"))
-        .args(["tree", "--frozen", "--all-features", "--edges=no-dev", "--prefix=none"])
-        .args(["--package=rustbalance", "--format={p} {f}"])
-        .output()
-        .expect("cargo runs");
-    let tree = String::from_utf8_lossy(&tree.stdout);
+    let tree = super::dependencies("rustbalance");
     assert!(tree.lines().any(|line| line.starts_with("tracing v") && line.contains("std")));
     assert_eq!(tree.lines().find(|line| line.contains("max_level")), None);
 }
@@ -48,6 +42,6 @@ fn a_programs_log_is_redacted_also_in_colour() {
     let subscriber = tracing_subscriber::fmt().with_ansi(true).with_writer(writer).finish();
     let onion = MasterKey::generate().onion_address();
     tracing::subscriber::with_default(subscriber, || tracing::warn!(%onion, "visit {onion}"));
-    let log = std::fs::read_to_string(place.path("log")).expect("the file was made");
+    let log = place.read("log");
     assert_eq!(log.matches("[redacted].onion").count(), 2, "{log:?}");
 }

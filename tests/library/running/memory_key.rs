@@ -2,12 +2,12 @@
 
 use std::path::PathBuf;
 
+use kit::{NO_NETWORK, Place};
 use rustbalance::status::{KeyOnDisk, KeysState};
 use rustbalance::{Error, ErrorKind, Launch, MasterKey, Running};
 use support::embedded::{EmbeddedNode, KeptKey};
-use support::program::{NO_NETWORK, Place};
 
-use super::{configure, load, spawn};
+use super::{configure, load, master, spawn};
 
 const NO_FILES: [PathBuf; 0] = [];
 
@@ -24,8 +24,8 @@ fn the_key_outlives_a_reload_and_only_the_program_brings_it_back() {
     let place = Place::new();
     configure(&place, "hello = true", "");
     let key = KeptKey::generate();
-    let onions = [key.master().onion_address().to_string()];
-    let running = spawn_with(&place, "main", key.master()).expect("the service has no key file");
+    let onions = [master(&key).onion_address().to_string()];
+    let running = spawn_with(&place, "main", master(&key)).expect("the service has no key file");
     let reload = || running.reconfigure(&load(&place), drop).expect("the file is right");
     configure(&place, "hello = true", "[service.pow]\nenabled = true");
     assert_eq!(reload().changed, ["main"]);
@@ -42,7 +42,7 @@ fn the_key_outlives_a_reload_and_only_the_program_brings_it_back() {
     running.provide_key("main", MasterKey::generate()).expect_err("the address differs");
     assert_eq!(keys_state(&running), KeysState::Locked);
     running.wipe_keys().expect("the placeholder can be removed");
-    running.provide_key("main", key.master()).expect("the address is the service's");
+    running.provide_key("main", master(&key)).expect("the address is the service's");
     reload();
     assert_eq!(keys_state(&running), KeysState::Open);
     drop(running);
@@ -50,7 +50,7 @@ fn the_key_outlives_a_reload_and_only_the_program_brings_it_back() {
     let running = spawn(&place).expect("a start without the key makes no new one");
     assert_eq!(running.onions(), onions);
     assert_eq!(keys_state(&running), KeysState::Locked);
-    running.provide_key("main", key.master()).expect("the address is the service's");
+    running.provide_key("main", master(&key)).expect("the address is the service's");
     assert_eq!(keys_state(&running), KeysState::Open);
     assert_eq!(key.copies_in(&place.path("")), NO_FILES);
 }
@@ -64,17 +64,17 @@ fn a_key_that_does_not_fit_is_refused_and_no_file_is_lost() {
         let error = spawn_with(&place, service, key).expect_err(text);
         assert!(error.kind() == ErrorKind::Key && error.to_string().contains(text), "{error}");
     };
-    refuses("mian", key.master(), "is not configured");
+    refuses("mian", master(&key), "is not configured");
     assert!(!place.path("state").exists());
 
-    drop(spawn_with(&place, "main", key.master()).expect("the service has no key file"));
+    drop(spawn_with(&place, "main", master(&key)).expect("the service has no key file"));
     refuses("main", MasterKey::generate(), "has had another onion address");
 
     let file = place.path("state/main.key");
     std::fs::remove_file(&file).expect("the placeholder is there");
     refuses("main", MasterKey::generate(), "has had another onion address");
-    key.master().create_new(&file).expect("there is room");
-    refuses("main", key.master(), "has this key file");
+    master(&key).create_new(&file).expect("there is room");
+    refuses("main", master(&key), "has this key file");
     assert_eq!(key.copies_in(&place.path("")), [file]);
 }
 
@@ -90,7 +90,7 @@ fn a_cluster_keeps_the_key_in_memory_through_a_join_a_lock_and_restarts() {
         }
     };
     let unlock = format!("unlock\n{}", key.pem);
-    let [a, b, c] = &mut nodes;
+    let [a, b, c] = &nodes;
     a.command("found");
     a.admit(b);
     b.admit(c);
@@ -104,7 +104,7 @@ fn a_cluster_keeps_the_key_in_memory_through_a_join_a_lock_and_restarts() {
     nodes[0].restart(None);
     all_are(&nodes, "open");
 
-    nodes.iter_mut().for_each(EmbeddedNode::kill);
+    nodes.iter().for_each(|node| node.process.kill());
     nodes.iter_mut().for_each(|node| node.restart(None));
     all_are(&nodes, "locked");
     nodes[1].restart(Some(&key));

@@ -14,7 +14,7 @@ fn port(number: u16, backend: BackendAddress) -> PortConfig {
 #[test]
 fn ports_that_a_reload_would_refuse_change_nothing() {
     let place = Place::new();
-    let [dashboard, control] = [(); 2].map(|()| support::free_address());
+    let [dashboard, control] = [(); 2].map(|()| kit::free_address());
     let tables = format!(
         "[admin]\nlisten = '{dashboard}'\n[control]\nlisten = '{control}'\ncookie_file = 'cookie'\n\
          [[listen]]\naddress = 'unix:listener.sock'\nservice = 'main'\nvirtual = 80"

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::executor::{block_on, block_on_stream};
+use kit::{NO_NETWORK, Place};
 use rustbalance::{CircuitId, Event, Handlers, Launch, Verdict};
-use support::program::{NO_NETWORK, Place};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 fn circuit(serial: u32) -> CircuitId {
