@@ -150,31 +150,28 @@ fn a_warning_of_the_compiler_or_of_a_lint_fails_each_time() {
 }
 
 /// Makes a small workspace with copies of `scripts/test` and `.ci/run`. The compiler, clippy and
-/// rustfmt are the real ones; `scripts/setup`, cargo-deny and nextest are stand-ins.
+/// rustfmt are the real ones; `scripts/setup` and cargo-deny are stand-ins.
 const SMALL_WORKSPACE: &str = r#"mkdir .ci .cargo scripts tests bin
     for file in .ci/run .cargo/config.toml scripts/test scripts/lib.sh; do
         cp "$REPO/$file" "$file"
     done
-    printf '#!/bin/sh\necho "  Summary [ 0s] 1 test run: 1 passed"\n' >bin/cargo-nextest
     printf '#!/bin/sh\n' | tee scripts/setup >bin/cargo-deny
     chmod +x scripts/setup bin/*
-    echo | tee tests/tidy.rs >tests/scripts.rs
+    echo >tests/scripts.rs
     printf '%s\n' '[package]' 'name = "small"' 'edition = "2024"' 'rust-version = "1.85"' \
         'autotests = false' '[lib]' 'path = "small.rs"' '[workspace]' \
         '[[test]]' 'name = "scripts"' 'test = false' >Cargo.toml
     cargo generate-lockfile --offline"#;
 
 #[test]
-fn a_lint_or_the_format_fails_ci_and_not_the_readmes_command_and_both_share_a_build() {
+fn a_lint_or_the_format_fails_ci_and_not_the_readmes_command_which_shares_cargos_build() {
     let directory = Directory::new("strict");
     let run = |code: &str, command: &str| {
         let file = directory.path().join("small.rs");
         if std::fs::read_to_string(&file).ok().as_deref() != Some(code) {
             std::fs::write(file, code).expect("it is writable");
         }
-        // cargo would find the real nextest in its home.
-        let environment = "CARGO_HOME=$PWD/home PATH=$PWD/bin:$PATH";
-        bash(directory.path(), &format!("{environment} {command} --quick"))
+        bash(directory.path(), &format!("PATH=$PWD/bin:$PATH {command}"))
     };
     let (is_made, said) = bash(directory.path(), SMALL_WORKSPACE);
     assert!(is_made, "{said}");
@@ -184,18 +181,19 @@ fn a_lint_or_the_format_fails_ci_and_not_the_readmes_command_and_both_share_a_bu
         ("pub fn f(a: u8) -> bool {\n    a == a\n}\n", "eq_op"),
         ("pub  fn  f() {}\n", "FAIL  format"),
     ] {
-        let (passes, said) = run(code, "scripts/test");
-        assert!(passes && said.ends_with("2 passed, 0 failed\n"), "{said}");
-        let (passes, said) = run(code, ".ci/run");
+        let (passes, said) = run(code, "scripts/test --build");
+        assert!(passes, "{said}");
+        let (passes, said) = run(code, "cargo build");
+        assert!(passes && !said.contains("Compiling"), "the build is not shared: {said}");
+        let (passes, said) = run(code, ".ci/run --build");
         assert!(!passes && said.contains(complaint), "{said}");
-        assert!(!said.contains("Compiling"), "the build is not shared: {said}");
     }
-    let (passes, said) = run("pub fn f() {}\n", ".ci/run");
+    let (passes, said) = run("pub fn f() {}\n", ".ci/run --build");
     assert!(passes, "{said}");
     // A test that a plain `cargo test` leaves out is linted too.
     let left_out = directory.path().join("tests/scripts.rs");
     std::fs::write(left_out, "fn unused() {}\n").expect("it is writable");
-    let (passes, said) = run("pub fn f() {}\n", ".ci/run");
+    let (passes, said) = run("pub fn f() {}\n", ".ci/run --build");
     assert!(!passes && said.contains("FAIL  build"), "{said}");
 }
 

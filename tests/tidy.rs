@@ -106,6 +106,11 @@ fn scripts_stop_at_the_first_error_and_can_be_run() {
 }
 
 #[test]
+fn the_filters_of_tests_name_tests() {
+    expect_none("filters", scripts::check_filters(Tree::of_this_repository()));
+}
+
+#[test]
 fn each_crate_can_be_packaged_and_the_pages_show_one_dependency_line() {
     let root = std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo sets CARGO_MANIFEST_DIR");
     expect_none("packages", packages::check(Tree::of_this_repository(), root.as_ref()));
@@ -116,7 +121,7 @@ fn each_crate_can_be_packaged_and_the_pages_show_one_dependency_line() {
 fn the_walk_finds_the_repository() {
     let tree = Tree::of_this_repository();
     for path in
-        ["src/lib.rs", "crates/onion/src/limits.rs", "tests/tidy.rs", "README.md", "Cargo.toml"]
+        ["src/lib.rs", "crates/onion/src/limits.rs", "tests/tidy.rs", "README.md", ".config/nextest.toml"]
     {
         assert!(tree.get(path).is_some(), "{path} was not found");
     }

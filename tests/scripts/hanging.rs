@@ -59,7 +59,7 @@ pub(crate) struct Answer {
 fn settings() -> String {
     let ours = std::fs::read_to_string(root().join(".config/nextest.toml")).expect("it is there");
     assert!(!ours.contains("retries"), "no test may have a retry");
-    let (general, _) = ours.split_once("[test-groups]").expect("what names tests follows");
+    let (general, _) = ours.split_once("[profile.commit]").expect("what names tests follows");
     let lines = general.lines().filter(|line| !line.starts_with("default-filter"));
     lines.collect::<Vec<_>>().join("\n").replace("\"60s\"", "\"3s\"")
 }

@@ -9,6 +9,9 @@ const HEADER_LINES: usize = 3;
 /// Helper files that scripts read in and that are not run by themselves.
 const READ_IN: &[&str] = &["scripts/lib.sh", "scripts/demo-cluster.sh"];
 
+/// Chooses tests by their names.
+const FILTERS: &str = ".config/nextest.toml";
+
 /// Scripts that do not keep the rules.
 pub(crate) fn check(tree: &Tree) -> Findings {
     let mut findings = Vec::new();
@@ -35,9 +38,21 @@ pub(crate) fn check(tree: &Tree) -> Findings {
     findings
 }
 
+/// Words in the filters of tests that no test has any more: such a filter does nothing, in silence.
+pub(crate) fn check_filters(tree: &Tree) -> Findings {
+    let text = tree.get(FILTERS).map_or("", |file| &file.text);
+    let filters = text.split("test(").skip(1).map(|rest| match rest.strip_prefix('/') {
+        Some(pattern) => pattern.split('/').next().unwrap_or_default(),
+        None => rest.split(')').next().unwrap_or_default(),
+    });
+    let words = filters.flat_map(|filter| filter.split(|c: char| !c.is_alphanumeric() && c != '_'));
+    let is_gone = |word: &&str| !tree.rust().any(|file| file.code.contains(word));
+    words.filter(is_gone).map(|word| format!("{FILTERS}: no test's name has `{word}`")).collect()
+}
+
 #[cfg(test)]
 mod tests {
-    use super::check;
+    use super::{FILTERS, check, check_filters};
     use crate::tree::Tree;
 
     #[test]
@@ -47,5 +62,12 @@ mod tests {
         let good = "#!/usr/bin/env bash\n# Says hello, for a test. `--help` too.\n\
                     set -euo pipefail\necho hello\n";
         assert!(check(&Tree::of(&[("scripts/x", good)])).is_empty());
+    }
+
+    #[test]
+    fn a_filter_for_a_test_that_is_gone_is_found() {
+        let filter = "filter = 'test(/^(here|moved)::/) | test(=here::renamed)'";
+        let findings = check_filters(&Tree::of(&[(FILTERS, filter), ("tests/a.rs", "mod here;")]));
+        assert_eq!(findings.len(), 2, "{findings:?}");
     }
 }
