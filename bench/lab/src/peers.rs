@@ -8,8 +8,8 @@ use anyhow::{Context as _, Result, bail};
 use crate::control::ControlAddress;
 use crate::measure::has_ended;
 use crate::network::HOURLY_SECONDS;
-use crate::wait::{last_lines, require, wait_until};
-use crate::{Client, Lab, OnionService, OnionServiceSpec, free_port};
+use crate::wait::{require, wait_until};
+use crate::{Client, Lab, OnionService, OnionServiceSpec};
 
 /// Runs OnionBalance with the short pauses of its test mode. That mode also assumes a consensus
 /// every 20 s, so an hourly lab cannot use it. The first argument is the number of points that
