@@ -104,15 +104,7 @@ impl Member {
             let read = tokio::time::timeout(IDLE_TIMEOUT, link.read(bytes_max)).await;
             let (route, request): (Route, Request) = read.unwrap_or(Err(LinkError::Silent))?;
             let reply = Route { from: route.to, to: route.from, ..route };
-            let is_for_us = route.cluster == self.cluster_id() && route.to == self.id();
-            // Some requests, such as `Join`, are addressed to the machine and not to its member.
-            if !is_for_us && request.is_for_a_member() {
-                // A member may still use the ID from before this machine's restart.
-                let is_outdated = is_member_key && route.cluster == self.cluster_id();
-                let error =
-                    if is_outdated { LinkError::not_connected() } else { LinkError::Astray };
-                return Err(error);
-            }
+            self.check_route(route, &request, is_member_key)?;
             let caller = self.caller(route, &link);
             let is_granted = match access(&request, caller) {
                 Access::Refused if request.is_for_a_member() => return Err(LinkError::Astray),
@@ -172,6 +164,26 @@ impl Member {
                 }
             }
         }
+    }
+
+    /// Refuses a request for another member. Some requests, such as `Join`, are addressed to the
+    /// machine and not to its member.
+    fn check_route(
+        &self,
+        route: Route,
+        request: &Request,
+        is_member: bool,
+    ) -> Result<(), LinkError> {
+        let is_our_cluster = route.cluster == self.cluster_id();
+        if (is_our_cluster && route.to == self.id()) || !request.is_for_a_member() {
+            return Ok(());
+        }
+        // A member may still use the ID from before this machine's restart.
+        Err(if is_member && is_our_cluster {
+            LinkError::not_connected()
+        } else {
+            LinkError::Astray
+        })
     }
 
     /// Admits a machine, or returns the reason for refusing it.
