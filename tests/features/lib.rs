@@ -5,10 +5,17 @@ mod tests {
     use std::collections::BTreeSet;
     use std::process::Command;
 
-    /// Returns each package that `cargo test` compiles for a selection, with its features.
+    /// Returns each package that `cargo test` compiles for a selection, with its features. Macros
+    /// and build scripts have features of their own, so what a program links is listed once more.
     fn compiled(selection: &[&str]) -> BTreeSet<String> {
+        let linked = tree("normal,dev,no-proc-macro", selection).into_iter();
+        linked.map(|line| line + " (linked)").chain(tree("normal,dev,build", selection)).collect()
+    }
+
+    fn tree(edges: &str, selection: &[&str]) -> Vec<String> {
         let mut tree = Command::new(env!("CARGO"));
-        tree.args(["tree", "--frozen", "--prefix=none", "--format={p}: {f}"]).args(selection);
+        tree.args(["tree", "--frozen", "--prefix=none", "--format={p}: {f}", "--edges", edges])
+            .args(selection);
         let tree = tree.output().expect("cargo runs");
         assert!(tree.status.success(), "{tree:?}");
         let lines = String::from_utf8(tree.stdout).expect("cargo prints UTF-8");
