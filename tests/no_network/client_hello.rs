@@ -2,9 +2,10 @@
 
 use std::process::Command;
 
+use kit::{Answer, Place};
 use support::client_hello::{of_the_binary, of_the_binary_with, of_tor};
-use support::program::{NO_NETWORK, Place};
-use support::running::Process;
+
+use crate::common::{RUN, configured, hello};
 
 #[test]
 fn the_client_hello_is_that_of_the_machines_tor() {
@@ -16,7 +17,6 @@ fn the_client_hello_is_that_of_the_machines_tor() {
 #[test]
 fn both_programs_follow_the_machines_openssl_cnf() {
     let place = Place::new();
-    let file = place.path("openssl.cnf");
     let default = of_the_binary();
     // Both programs set suites and groups themselves, so those lines must have no effect.
     for settings in [
@@ -25,7 +25,7 @@ fn both_programs_follow_the_machines_openssl_cnf() {
         "MaxProtocol = TLSv1.2\nOptions = -SessionTicket",
     ] {
         let sections = "openssl_conf = init\n[init]\nssl_conf = ssl\n[ssl]\nsystem_default = all";
-        std::fs::write(&file, format!("{sections}\n[all]\n{settings}\n")).expect("there is room");
+        let file = place.write("openssl.cnf", format!("{sections}\n[all]\n{settings}\n"));
         let ours = of_the_binary_with(&[("OPENSSL_CONF", &file)]);
         let theirs = of_tor(Command::new("tor").env("OPENSSL_CONF", &file), &place.path("tor"));
         assert_eq!(ours, theirs, "{settings}");
@@ -35,14 +35,9 @@ fn both_programs_follow_the_machines_openssl_cnf() {
 
 #[test]
 fn an_openssl_without_ciphers_is_named_at_the_start() {
-    let place = Place::new();
+    let place = configured(hello());
     let text =
         "openssl_conf = init\n[init]\nproviders = all\n[all]\nbase = base\n[base]\nactivate = 1";
-    std::fs::write(place.path("openssl.cnf"), text).expect("there is room");
-    let service = "service = [{ name = 'main', port = [{ virtual = 80, hello = true }] }]";
-    place.configure(&format!("state_dir = 'state'\n{service}\n{NO_NETWORK}"));
-    let mut command = place.command(&["run", "--config", "rustbalance.toml"]);
-    let mut process = Process::begin(&place, command.env("OPENSSL_CONF", "openssl.cnf"));
-    assert_eq!(process.end().code(), Some(78));
-    assert!(process.read("err").contains("check openssl.cnf"), "{}", process.read("err"));
+    let file = place.write("openssl.cnf", text);
+    Answer::of(place.command(RUN).env("OPENSSL_CONF", file)).fails(78, &["check openssl.cnf"]);
 }

@@ -1,18 +1,17 @@
 //! Volumes and secrets as Kubernetes, Podman and Docker mount them, with real users, groups and
 //! mounts: what `trusted_group` accepts, what stays refused, and whether each advice works.
 
-use support::pod::{CHECK, FS_GROUP, Pod, USERS, block, example};
-use support::program::NO_NETWORK;
+use kit::{NO_NETWORK, assert_has, assert_lacks};
+use support::pod::{FS_GROUP, Pod, USERS, block, example};
+
+use crate::common::{CHECK, hello, without_state_dir};
 
 const USER: u32 = USERS[0];
 const KEY_IN_STATE: &str = "data/rustbalance/main.key";
 
-/// Write a configuration with these lines at the top and in its service.
+/// Writes a configuration with these lines at its top and in its service.
 fn configure(pod: &Pod, top: &str, service: &str) {
-    pod.configure(&format!(
-        "{top}\n[turbo]\ninstances = 1\n[[service]]\nname = \"main\"\n{service}\n\
-         [[service.port]]\nvirtual = 80\nhello = true\n{NO_NETWORK}"
-    ));
+    pod.configure(without_state_dir(&hello().with(top).service(service)));
 }
 
 fn trusting() -> String {
@@ -21,16 +20,15 @@ fn trusting() -> String {
 
 #[track_caller]
 fn accepts(pod: &Pod, user: u32) {
-    let said = pod.exec(user, &CHECK);
-    assert_eq!(said.code, 0, "{said:?}");
+    pod.exec(user, CHECK).ok();
 }
 
 /// Returns the text with which `check` refuses.
 #[track_caller]
-fn refusal(pod: &Pod, user: u32) -> String {
-    let said = pod.exec(user, &CHECK);
-    assert!(said.code == 78 && !said.err.contains("${HOME}"), "{said:?}");
-    said.err
+fn refusal(pod: &Pod) -> String {
+    let text = pod.exec(USER, CHECK).fails(78, &[]);
+    assert_lacks(&text, &["${HOME}"]);
+    text
 }
 
 /// Returns the part of `text` between `from` and the next `to`.
@@ -53,6 +51,16 @@ fn sub_path(path: &str, mode: &str, is_in_memory: bool) -> String {
     )
 }
 
+/// Starts and stops the pod as `user`. Returns its address and its dashboard's token.
+fn run_as(pod: &Pod, user: u32) -> (String, String) {
+    pod.apply_fs_group();
+    accepts(pod, user);
+    let process = pod.start(user);
+    let token = || pod.exec(user, "admin token --config rustbalance.toml").result().ok();
+    let token = process.wait_until("there is a token", 90, token);
+    (pod.stop(user, process), token)
+}
+
 /// Proves on each kind of volume that the example starts, and keeps its address when the kubelet
 /// has opened the files to the group and has chosen another user.
 #[test]
@@ -62,24 +70,12 @@ fn the_example_for_kubernetes_keeps_its_address_under_another_user() {
     let dashboard = "[admin]\nlisten = \"127.0.0.1:9180\"\n";
     for mode in ["770", "755", "777"] {
         let pod = Pod::new(mode);
-        pod.configure(&format!("{}{dashboard}{NO_NETWORK}", block(&yaml, "rustbalance.toml")));
-        let run_as = |user| {
-            pod.apply_fs_group();
-            accepts(&pod, user);
-            let mut process = pod.start(user);
-            let token = process.wait_for("there is a token", |_| {
-                let said = pod.exec(user, &["admin", "token", "--config", "rustbalance.toml"]);
-                (said.code == 0).then_some(said.out)
-            });
-            (pod.stop(user, process), token)
-        };
-        let first = run_as(USER);
-        assert_eq!(run_as(USERS[1]), first, "{mode}");
-        let group = FS_GROUP.to_string();
-        let shown = pod.exec(USER, &["key", "show", "--trusted-group", &group, KEY_IN_STATE]);
-        assert!(shown.out.starts_with(&first.0), "{shown:?}");
-        let refused = pod.exec(USER, &["key", "show", KEY_IN_STATE]);
-        assert!(refused.code == 1 && refused.err.contains("--trusted-group 65532"), "{refused:?}");
+        pod.configure(format!("{}{dashboard}{NO_NETWORK}", block(&yaml, "rustbalance.toml")));
+        let first = run_as(&pod, USER);
+        assert_eq!(run_as(&pod, USERS[1]), first, "{mode}");
+        let shown = pod.exec(USER, format!("key show --trusted-group {FS_GROUP} {KEY_IN_STATE}"));
+        assert!(shown.ok().starts_with(&first.0));
+        pod.exec(USER, ["key", "show", KEY_IN_STATE]).fails(1, &["--trusted-group 65532"]);
     }
 }
 
@@ -89,26 +85,22 @@ fn a_node_of_the_example_for_a_cluster_keeps_its_identity_under_another_user() {
     let mut pod = Pod::new("770");
     pod.shell("\"$0\" key new secret.key");
     pod.mounts = sub_path("/run/onion/main.key", "644", true);
-    assert!(
-        yaml.contains("mountPath: /run/onion/main.key\n") && yaml.contains("subPath: main.key")
-    );
+    assert_has(&yaml, &["mountPath: /run/onion/main.key\n", "subPath: main.key"]);
     pod.apply_fs_group();
     for node in ["onion-2.toml", "onion-1.toml", "onion-0.toml"] {
         let config = block(&yaml, node);
         let address = between(&config, "advertise = \"", ':');
         assert!(yaml.contains(&format!("clusterIP: {address}\n")), "{node}");
-        pod.configure(&format!("{config}{NO_NETWORK}"));
+        pod.configure(format!("{config}{NO_NETWORK}"));
         accepts(&pod, USER);
     }
     let process = pod.start(USER);
-    let founded = pod.exec(USER, &["cluster", "init"]);
-    assert_eq!(founded.code, 0, "{founded:?}");
-    let identity = pod.exec(USER, &["cluster", "identity"]).out;
+    pod.exec(USER, "cluster init").ok();
+    let identity = pod.exec(USER, "cluster identity").ok();
     let onion = pod.stop(USER, process);
     pod.apply_fs_group();
     let process = pod.start(USERS[1]);
-    let again = pod.exec(USERS[1], &["cluster", "identity"]);
-    assert!(again.code == 0 && again.out == identity, "{identity} {again:?}");
+    assert_eq!(pod.exec(USERS[1], "cluster identity").ok(), identity);
     assert_eq!(pod.stop(USERS[1], process), onion);
 }
 
@@ -122,13 +114,10 @@ fn a_volume_is_refused_without_the_setting_that_the_refusal_names() {
             pod.apply_fs_group();
         }
         configure(&pod, "", "");
-        let text = refusal(&pod, USER);
-        assert!(text.contains(&format!("\"{}\"", pod.place.path("data").display())), "{text}");
-        configure(
-            &pod,
-            &format!("trusted_group = {}", between(&text, "trusted_group = ", ' ')),
-            "",
-        );
+        let text = refusal(&pod);
+        assert_has(&text, &[&format!("{:?}", pod.place.name("data"))]);
+        let group = between(&text, "trusted_group = ", ' ');
+        configure(&pod, &format!("trusted_group = {group}"), "");
         pod.start_and_stop(USER);
         // What the process makes is closed to the group, too.
         pod.shell("test -z \"$(find volume/rustbalance -maxdepth 1 -perm /077)\"");
@@ -155,22 +144,21 @@ fn a_trusted_group_opens_nothing_to_other_users() {
         pod.apply_fs_group();
         accepts(&pod, USER);
         pod.shell(&damage);
-        let text = refusal(&pod, USER);
-        assert!(text.contains(words), "{damage}: {text}");
+        assert_has(&refusal(&pod), &[words]);
         pod.shell(&repair);
     }
     // Neither the state nor a key may be where everybody can make files.
     pod.apply_fs_group();
     pod.shell(&format!("chmod o+rwx volume; cp -p {key} volume"));
     configure(&pod, &trusting(), "key = \"data/main.key\"");
-    assert!(refusal(&pod, USER).contains("everybody may make files"));
+    assert!(refusal(&pod).contains("everybody may make files"));
     configure(&pod, &format!("{}\nstate_dir = \"data\"", trusting()), "");
-    let state_dir = between(&refusal(&pod, USER), "so name ", ' ').to_owned();
+    let state_dir = between(&refusal(&pod), "so name ", ' ').to_owned();
     configure(&pod, &format!("{}\nstate_dir = {state_dir:?}", trusting()), "");
     accepts(&pod, USER);
     for wrong in ["-1", "4294967295", "\"users\""] {
         configure(&pod, &format!("trusted_group = {wrong}"), "");
-        assert!(refusal(&pod, USER).contains("trusted_group: "), "{wrong}");
+        assert!(refusal(&pod).contains("trusted_group: "), "{wrong}");
     }
 }
 
@@ -181,15 +169,14 @@ fn a_secret_with_sub_path_is_read_only_from_memory() {
     configure(&pod, "", "key = \"/run/onion/main.key\"");
     for mode in ["644", "440"] {
         pod.mounts = sub_path("/run/onion/main.key", mode, true);
-        let said = pod.exec(USER, &["check", "--explain", "--config", "rustbalance.toml"]);
-        assert!(said.code == 0 && said.out.contains("Kubernetes: "), "{said:?}");
+        assert_has(&pod.exec(USER, format!("{CHECK} --explain")).ok(), &["Kubernetes: "]);
     }
     // When the secret changes, the kubelet removes the directory from which the file is mounted.
     pod.mounts.push_str("\nrm -r kubelet/..2026*");
     accepts(&pod, USER);
     for (mode, is_in_memory) in [("644", false), ("664", true)] {
         pod.mounts = sub_path("/run/onion/main.key", mode, is_in_memory);
-        let text = refusal(&pod, USER);
+        let text = refusal(&pod);
         assert!(text.contains("mount a Secret") && !text.contains("chmod"), "{text}");
     }
 }
@@ -203,8 +190,8 @@ fn the_refusal_of_podmans_secret_has_the_option_that_mends_it() {
         mount -t tmpfs -o mode=755 none /run/secrets; touch /run/secrets/main.key
         mount --bind secret.key /run/secrets/main.key"
         .to_owned();
-    let text = refusal(&pod, USER);
-    assert!(!text.contains("chmod"), "{text}");
+    let text = refusal(&pod);
+    assert_lacks(&text, &["chmod"]);
     assert_eq!(between(&text, "`--secret ", '`'), format!("main.key,uid={USER},mode=0400"));
     pod.shell(&format!("chown {USER} secret.key; chmod 400 secret.key"));
     accepts(&pod, USER);
@@ -215,7 +202,7 @@ fn both_advices_for_a_key_of_root_and_a_group_leave_it_readable() {
     let pod = Pod::new("1777");
     pod.shell(&format!("\"$0\" key new a.key; chgrp {FS_GROUP} a.key; chmod 640 a.key"));
     configure(&pod, "", "key = \"a.key\"");
-    let text = refusal(&pod, USER);
+    let text = refusal(&pod);
     assert!(text.contains(&trusting()), "{text}");
     configure(&pod, &trusting(), "key = \"a.key\"");
     accepts(&pod, USER);
@@ -230,6 +217,6 @@ fn the_advice_after_a_restore_without_owners_lets_the_service_start() {
     configure(&pod, "", "");
     let onion = pod.start_and_stop(USER);
     pod.shell("chown -R 0:0 volume");
-    pod.shell(between(&refusal(&pod, USER), "run: ", ';'));
+    pod.shell(between(&refusal(&pod), "run: ", ';'));
     assert_eq!(pod.start_and_stop(USER), onion);
 }

@@ -1,28 +1,24 @@
 //! The real binary on a generated directory in its cache. Every relay is a closed port of loopback.
 
-use std::cell::Cell;
-use std::collections::BTreeSet;
 use std::time::Duration;
 
-use arti_client::config::dir::NetworkConfig;
-use nix::sys::signal::Signal;
-use rustbalance_tor::ArtiSettings;
-use rustbalance_types::clock;
+use kit::{Json as _, Place, Process, Program, assert_has, assert_lacks, clock};
 use support::cpu_time;
-use support::directory::{Directory, PROTOCOLS, QUEUE_CELLS, database, folder_of_2019};
-use support::program::Place;
-use support::running::Process;
+use test_directory::{Directory, PROTOCOLS, QUEUE_CELLS, database};
 
-/// A place with so many stacks, and with this directory.
-fn place(directory: &Directory, stacks: u16) -> Place {
-    let place = Place::new();
-    directory.cache(&place.path("state"), &directory.microdescs, "");
-    place.configure(&format!(
-        "state_dir = \"state\"\n[[service]]\nname = \"main\"\n[[service.port]]\nvirtual = 80\n\
-         hello = true\n[turbo]\ninstances = {stacks}\nstacks = {stacks}\n{}",
-        directory.arti_tables()
-    ));
+use crate::common::{RUN, configured, hello, stop};
+
+/// Returns a place with so many stacks, and with this directory.
+fn place(directory: &Directory, stacks: usize) -> Place {
+    let config = hello().instances(stacks).with(format!("turbo.stacks = {stacks}"));
+    let place = configured(config.text(&directory.arti_tables()));
+    directory.cache(&place.path("state"), &directory.microdescs);
     place
+}
+
+/// Returns a directory of 100 relays, whose consensus has these lines about subprotocols.
+fn small(protocols: &str) -> Directory {
+    Directory::generate(100, clock::wall(), protocols)
 }
 
 /// A guard manager that weighs the directory every second takes a whole core in this build, so no
@@ -30,106 +26,83 @@ fn place(directory: &Directory, stacks: u16) -> Place {
 #[test]
 fn several_stacks_come_to_rest_on_ten_thousand_relays() {
     let place = place(&Directory::generate(10_000, clock::wall(), PROTOCOLS), 2);
-    let process =
-        Process::begin(&place, &mut place.command(&["run", "--config", "rustbalance.toml"]));
-    let since = Cell::new((clock::now(), Duration::ZERO));
-    let rested = rustbalance_lab::wait_until("it rests", 180, || {
-        let (began, before) = since.get();
-        let has_stacks = place.path("state/arti/state-1").exists();
-        if !has_stacks || cpu_time(process.child.id()) - before > Duration::from_millis(150) {
-            since.set((clock::now(), cpu_time(process.child.id())));
-            return None;
+    let process = Process::of(Program::start(&mut place.command(RUN)), &place);
+    let (mut began, mut before) = (clock::now(), Duration::ZERO);
+    process.wait_until("the process rests", 180, || {
+        let used = cpu_time(process.pid());
+        if !place.has("state/arti/state-1") || used - before > Duration::from_millis(150) {
+            (began, before) = (clock::now(), used);
         }
         // It answers, so it is not merely kept waiting.
-        (clock::since(began) >= Duration::from_secs(3)).then(|| process.status()).flatten()
+        clock::since(began) >= Duration::from_secs(3) && process.try_status().is_some()
     });
-    assert!(rested.is_ok(), "{}", process.read("err"));
-    assert!(!process.read("err").contains("subprotocols"), "{}", process.read("err"));
+    assert_lacks(&process.log(), &["subprotocols"]);
 }
 
 #[test]
 fn a_required_subprotocol_that_is_missing_ends_the_process_and_its_next_start_waits() {
-    let protocols = PROTOCOLS.replace("Link=4 ", "Link=4,60 ");
-    let place = place(&Directory::generate(100, clock::wall(), &protocols), 1);
+    let place = place(&small(&PROTOCOLS.replace("Link=4 ", "Link=4,60 ")), 1);
     let cause = "requires the subprotocols Link=60";
-    let answer = place.rustbalance(&["run", "--config", "rustbalance.toml"]);
-    assert!(answer.code == 1 && answer.err.contains(cause), "{answer:?}");
-    let doctor = place.rustbalance(&["doctor", "--config", "rustbalance.toml"]);
+    place.run("run").fails(1, &[cause]);
+    let doctor = place.run("doctor");
     assert!(doctor.code == 1 && doctor.out.contains(cause), "{doctor:?}");
 
-    let mut process = Process::start(&place);
-    process.wait_for("it warns", |process| process.read("err").find(cause));
-    let status = process.status().expect("it waits");
-    for text in [&status["network"]["trouble"], &status["serving"]["cause"]] {
-        assert!(text.as_str().is_some_and(|text| text.contains(cause)), "{status:#}");
-    }
+    let process = Process::start(&place);
+    process.wait_for_log(cause, 90);
+    let status = process.status();
+    assert_has(status["network"]["trouble"].text(), &[cause]);
+    assert_has(status["serving"]["cause"].text(), &[cause]);
     assert_eq!(status["network"]["failed_total"], 0, "it dials no relay");
-    process.signal(Signal::SIGTERM);
-    assert!(process.end().success(), "{}", process.read("err"));
+    stop(&process);
 }
 
 #[test]
 fn a_damaged_cache_is_thrown_away_and_a_whole_one_is_not() {
-    type Damage = fn(&mut Vec<u8>);
-    let damages: [(Damage, bool); 3] = [
-        (|_| {}, false),
-        (|bytes| bytes.truncate(bytes.len() / 2), true),
-        (|bytes| bytes[..100].fill(b'x'), true),
-    ];
-    let directory = Directory::generate(100, clock::wall(), PROTOCOLS);
-    for (damage, is_thrown_away) in damages {
+    let directory = small(PROTOCOLS);
+    for (damage, is_thrown_away) in [
+        (":", false),
+        ("truncate -s $(($(wc -c < $file) / 2)) $file", true),
+        ("head -c 100 /dev/zero | tr '\\0' x | dd of=$file conv=notrunc", true),
+    ] {
         let place = place(&directory, 1);
-        let file = place.path("state/arti/cache/dir.sqlite3");
-        let mut bytes = std::fs::read(&file).expect("the place has a cache");
-        damage(&mut bytes);
-        std::fs::write(&file, bytes).expect("the place is writable");
-        let mut process = Process::start(&place);
-        process.wait_for("it goes on", |process| process.status());
-        let has_warned = |process: &Process<'_>| process.read("err").contains("fetched again");
-        process
-            .wait_for("it warns", |process| (has_warned(process) == is_thrown_away).then_some(()));
+        place.shell(&format!("file=state/arti/cache/dir.sqlite3; {damage}"));
+        let process = Process::start(&place);
+        process.wait_for("it warns", 90, |_| {
+            process.log().contains("fetched again") == is_thrown_away
+        });
     }
 }
 
 #[test]
 fn a_cache_that_arti_cannot_open_or_load_is_thrown_away() {
-    type Spoil = fn(&Place);
-    fn execute(place: &Place, statement: &str) {
-        database(&place.path("state")).execute_batch(statement).expect("these are arti's tables");
-    }
-    let spoils: [Spoil; 4] = [
-        |place| execute(place, "UPDATE TorSchemaMeta SET version = 99, readable_by = 99"),
-        |place| execute(place, "DROP TABLE TorSchemaMeta"),
-        |place| execute(place, "DROP TABLE Microdescs"),
-        |place| execute(place, "UPDATE Microdescs SET contents = CAST(x'ff' AS TEXT)"),
-    ];
-    let directory = Directory::generate(100, clock::wall(), PROTOCOLS);
-    for spoil in spoils {
+    let directory = small(PROTOCOLS);
+    for statement in [
+        "UPDATE TorSchemaMeta SET version = 99, readable_by = 99",
+        "DROP TABLE TorSchemaMeta",
+        "DROP TABLE Microdescs",
+        "UPDATE Microdescs SET contents = CAST(x'ff' AS TEXT)",
+    ] {
         let place = place(&directory, 1);
-        spoil(&place);
-        assert_eq!(place.rustbalance(&["check", "--config", "rustbalance.toml"]).code, 0);
-        let mut process = Process::start(&place);
-        process.wait_for("it warns", |process| {
-            process.read("err").contains("fetched again").then_some(())
+        database(&place.path("state")).execute_batch(statement).expect("these are arti's tables");
+        place.run("check").ok();
+        let process = Process::start(&place);
+        process.wait_for_log("fetched again", 90);
+        process.wait_for("it asks a relay for the directory", 90, |status| {
+            status["network"]["failed_total"].as_u64() > Some(0)
         });
-        process.wait_for("it asks a relay for the directory", |process| {
-            (process.status()?["network"]["failed_total"].as_u64() > Some(0)).then_some(())
-        });
-        assert!(!place.path("state/arti/cache/dir_blobs/consensus").exists());
+        assert!(!place.has("state/arti/cache/dir_blobs/consensus"));
     }
 }
 
 /// Release 0.6.0 has stored such a consensus as *pending*, and has never removed it.
 #[test]
 fn a_cache_with_a_forged_consensus_opens_and_loses_it() {
-    let directory = Directory::generate(100, clock::wall(), PROTOCOLS);
-    let (before, after) = directory.consensus.split_once("valid-until ").expect("it has the line");
+    const FORGED: &str = "state/arti/cache/dir_blobs/forged";
+    let directory = small(PROTOCOLS);
+    let (before, after) = directory.consensus.split_once("valid-until ").expect("a consensus ends");
     for day in ["2099-12-31", "9999-12-27"] {
         let place = place(&directory, 1);
-        let forged = place.path("state/arti/cache/dir_blobs/forged");
-        std::fs::copy(forged.with_file_name("consensus"), &forged).expect("the place is writable");
-        std::fs::write(&forged, format!("{before}valid-until {day}{}", &after[day.len()..]))
-            .expect("the place is writable");
+        place.write_private(FORGED, format!("{before}valid-until {day}{}", &after[day.len()..]));
         let database = database(&place.path("state"));
         let rows = format!(
             "INSERT INTO ExtDocs
@@ -138,32 +111,24 @@ fn a_cache_with_a_forged_consensus_opens_and_loses_it() {
                  flavor, 1, '00', 'sha3-256-00' FROM Consensuses"
         );
         database.execute_batch(&rows).expect("these are arti's tables");
-        let mut process = Process::start(&place);
-        process.wait_for("it uses the true consensus", |process| {
-            process.status()?["consensus"]["age_s"].as_u64()
-        });
+        let process = Process::start(&place);
+        process.wait_for("the true consensus", 90, |status| status["consensus"]["age_s"].is_u64());
         let query =
             "SELECT group_concat(filename), (SELECT count(*) FROM Consensuses) FROM ExtDocs";
         let left: (String, u32) = database.query_row(query, [], |row| row.try_into()).expect("SQL");
         assert_eq!(left, ("consensus".to_owned(), 1));
-        assert!(!forged.exists() && !process.read("err").contains("fetched again"));
+        assert!(!place.has(FORGED));
+        assert_lacks(&process.log(), &["fetched again"]);
     }
 }
 
 #[test]
 fn a_recommended_subprotocol_that_is_missing_is_a_warning() {
-    let protocols = PROTOCOLS.replace("Link=4-5 ", "Link=4-5,60 ");
-    let place = place(&Directory::generate(100, clock::wall(), &protocols), 1);
-    let mut process = Process::start(&place);
-    process.wait_for("it warns", |process| {
-        process.read("err").contains("recommends the subprotocols Link=60").then_some(())
-    });
-    let status = process.wait_for("it goes on", |process| process.status());
-    assert_eq!(status["network"]["missing_protocols"], "Link=60");
-    let assert_warns = |command| {
-        let said = place.rustbalance(&[command, "--config", "rustbalance.toml"]);
-        assert!(said.out.contains("the subprotocols Link=60"), "{said:?}");
-    };
+    let place = place(&small(&PROTOCOLS.replace("Link=4-5 ", "Link=4-5,60 ")), 1);
+    let process = Process::start(&place);
+    process.wait_for_log("recommends the subprotocols Link=60", 90);
+    assert_eq!(process.status()["network"]["missing_protocols"], "Link=60");
+    let assert_warns = |command| assert_has(&place.run(command).out, &["the subprotocols Link=60"]);
     ["status", "doctor"].into_iter().for_each(assert_warns);
     drop(process);
     assert_warns("doctor");
@@ -171,44 +136,9 @@ fn a_recommended_subprotocol_that_is_missing_is_a_warning() {
 
 #[test]
 fn the_cap_on_cells_in_flight_is_taken_from_the_consensus() {
-    let place = place(&Directory::generate(100, clock::wall(), PROTOCOLS), 1);
-    let tables = std::fs::read_to_string(place.path("rustbalance.toml")).expect("it was written");
-    place.configure(&(tables + "[log]\nlevel = \"rustbalance_tor::directory=debug\"\n"));
-    let taken = format!("outbound_cells: {QUEUE_CELLS}");
-    Process::start(&place).wait_for("it reads the limit", |process| {
-        process.read("err").contains(&taken).then_some(())
-    });
-}
-
-/// The network of a process without `[arti]` tables. No socket is opened.
-fn default_network() -> NetworkConfig {
-    let settings = ArtiSettings::check(&toml::Table::new(), "/nonexistent".as_ref(), None);
-    let settings = settings.expect("the defaults are valid");
-    settings.config().dir_mgr_config().expect("the defaults are complete").network
-}
-
-/// Fails with an arti whose own list of authorities is newer than ours.
-#[test]
-fn the_default_network_has_sekhmet_for_bastet() {
-    let identities = |network: &NetworkConfig| {
-        BTreeSet::from_iter(network.authorities().v3idents().iter().map(|key| key.as_hex_upper()))
-    };
-    let (ours, artis) = (default_network(), NetworkConfig::default());
-    let mut expected = identities(&artis);
-    assert!(expected.remove("27102BC123E7AF1D4741AE047E160C91ADC76B21"), "bastet");
-    assert!(expected.insert("E30CF7B3DFA63FBDC5FC9E46EC75C543AB6D7403".to_owned()), "sekhmet");
-    assert_eq!(identities(&ours), expected);
-    assert_eq!(ours.authorities().v3idents().len(), 9);
-    assert_eq!(ours.fallback_caches(), artis.fallback_caches());
-}
-
-/// Five of today's nine keys have signed it, and five are needed.
-#[test]
-fn the_default_authorities_verify_the_consensus_of_2019() {
-    let Some(folder) = folder_of_2019() else { return };
-    let directory = Directory::read(&folder);
-    let network = default_network();
-    let authorities = network.authorities().v3idents();
-    assert!(directory.is_signed_by(authorities));
-    assert!(!directory.is_signed_by(&[&authorities[..4], &[[0; 20].into(); 5]].concat()));
+    let place = place(&small(PROTOCOLS), 1);
+    let mut command = place.command(RUN);
+    command.env("RUSTBALANCE_LOG", "rustbalance_tor::directory=debug");
+    Process::spawn(&place, &mut command)
+        .wait_for_log(&format!("outbound_cells: {QUEUE_CELLS}"), 90);
 }

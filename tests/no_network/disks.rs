@@ -6,16 +6,14 @@ mod cluster;
 mod seal;
 
 use std::fs::File;
-use std::process::Command;
 
-use serde_json::Value;
-use support::disk::SmallDisk;
-use support::program::{Answer, NO_NETWORK, Place};
-use support::running::Process;
+use kit::{Answer, Config, Place, Process, SmallDisk, Value};
+
+use crate::common::{RUN, configured, under, with_input};
 
 const PASSPHRASE: &str = "correct horse";
 
-const PRIVATE: &str = "[service.clients]\ndirectory = \"state/clients\"";
+const PRIVATE: &str = "clients.directory = 'state/clients'";
 
 /// Why a disk takes no write.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -24,101 +22,87 @@ enum DiskFault {
     ReadOnly,
 }
 
-/// A configuration, and a state directory on a file system of its own.
+/// A process whose state directory is a file system of its own. It has the methods of [`Process`].
 struct Server {
-    place: Place,
+    process: Process,
     disk: SmallDisk,
 }
 
 impl Server {
-    /// `lines` end the `[[service]]`, and may begin further tables.
-    fn new(lines: &str) -> Server {
-        let server = Server { place: Place::new(), disk: SmallDisk::mount(8) };
-        std::os::unix::fs::symlink(server.disk.path(), server.place.path("state")).expect("room");
-        server.place.configure(&format!(
-            "state_dir = \"state\"\n[[service]]\nname = \"main\"\n{lines}\n[[service.port]]\n\
-             virtual = 80\nhello = true\n[turbo]\ninstances = 1\n{NO_NETWORK}"
-        ));
-        server
+    fn start(config: Config) -> Server {
+        Server::start_after(config, "")
     }
 
-    /// Starts the process without a terminal, as systemd does.
-    fn start(&self) -> Process<'_> {
-        let mut command = Command::new("setsid");
-        command.arg(support::binary()).args(["run", "--config", "rustbalance.toml"]);
-        command.current_dir(self.place.path("")).env_remove("RUSTBALANCE_LOG");
-        Process::spawn(&self.place, command)
+    /// As [`Server::start`], once `script` has run in its place.
+    fn start_after(config: Config, script: &str) -> Server {
+        let (place, disk) = (configured(config), SmallDisk::mount(8));
+        place.link(disk.path(), "state");
+        place.shell(script);
+        Server { process: without_terminal(&place), disk }
     }
 
-    fn run(&self, line: &str) -> Answer {
-        let line = format!("{line} --socket state/admin.sock");
-        self.place.rustbalance(&line.split_whitespace().collect::<Vec<_>>())
+    /// Kills the process, and starts another.
+    fn restart(&mut self) {
+        self.kill();
+        self.process = without_terminal(&self.place);
     }
 
     /// Runs `vault seal` or `vault unlock`.
     fn vault(&self, subcommand: &str, passphrase: &str) -> Answer {
-        std::fs::write(self.place.path("typed"), passphrase).expect("there is room");
-        let typed = File::open(self.place.path("typed")).expect("it was written");
-        let line = ["vault", subcommand, "--passphrase-fd", "0", "--socket", "state/admin.sock"];
-        let output = self.place.command(&line).stdin(typed).output().expect("it was built");
-        let text = |bytes| String::from_utf8(bytes).expect("it writes UTF-8");
-        let code = output.status.code().expect("it ends by itself");
-        Answer { code, out: text(output.stdout), err: text(output.stderr) }
+        with_input(self.command(["vault", subcommand, "--passphrase-fd", "0"]), passphrase)
     }
 
     /// Returns the service's entry in `vault status`.
     fn keys(&self) -> Value {
-        let status = serde_json::from_str::<Value>(&succeeds(self.run("vault status --json")));
-        status.expect("it is JSON")["main"].clone()
+        self.run("vault status --json").json()["main"].take()
+    }
+
+    fn has_alice(&self) -> bool {
+        self.ask("client list").contains("alice")
     }
 
     /// Reads a file of the state directory.
-    fn read(&self, name: &str) -> Option<Vec<u8>> {
-        std::fs::read(self.disk.path().join(name)).ok()
+    fn stored(&self, name: &str) -> Option<Vec<u8>> {
+        std::fs::read(self.state(name)).ok()
     }
 
     /// Runs `work` while the disk has a fault.
     fn with_fault(&self, fault: DiskFault, work: impl FnOnce()) {
-        let shell = |script: &str| {
-            let status = Command::new("sh").args(["-c", script]).arg(self.disk.path()).status();
-            assert!(status.expect("there is a shell").success(), "{script}");
-        };
+        let disk = self.disk.path().display();
         match fault {
             DiskFault::Full => {
                 // The removal of a file that is open frees no block, so the disk stays full.
                 let _open = ["main.key", "cluster.json", "clients/alice.auth"]
-                    .map(|name| File::open(self.disk.path().join(name)));
-                let filling = self.disk.fill();
+                    .map(|name| File::open(self.state(name)));
+                self.disk.fill();
                 work();
-                std::fs::remove_file(filling).expect("it is there");
+                self.place.remove("state/filling");
             }
             // A file system with open files cannot be remounted, so a read-only mount covers it.
             DiskFault::ReadOnly => {
-                shell(r#"mount --bind -o ro "$0" "$0""#);
+                self.place.shell(&format!("mount --bind -o ro {disk} {disk}"));
                 let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(work));
-                shell(r#"umount --lazy "$0""#);
+                self.place.shell(&format!("umount --lazy {disk}"));
                 result.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
             }
         }
     }
 }
 
-/// Waits for a condition, and prints the server's log if it does not come.
-#[track_caller]
-fn wait(server: &Server, condition: impl Fn() -> bool) {
-    let waited = rustbalance_lab::wait_until("a condition", 60, || condition().then_some(()));
-    let log = || std::fs::read_to_string(server.place.path("err")).expect("it has run");
-    assert!(waited.is_ok(), "{}", log());
+impl std::ops::Deref for Server {
+    type Target = Process;
+
+    fn deref(&self) -> &Process {
+        &self.process
+    }
 }
 
-/// Asserts the exit code 0, and returns the standard output.
-#[track_caller]
-fn succeeds(answer: Answer) -> String {
-    assert_eq!(answer.code, 0, "{answer:?}");
-    answer.out
+/// Starts a process as systemd does.
+fn without_terminal(place: &Place) -> Process {
+    Process::spawn(place, &mut under(place, "setsid", RUN))
 }
 
-/// Asserts the exit code 1, and that the command has printed `text`.
+/// Asserts the exit code 1, and that the command has printed `text`, on any lines of any output.
 #[track_caller]
 fn fails(answer: Answer, text: &str) {
     let printed = format!("{}{}", answer.out, answer.err).replace('\n', " ");

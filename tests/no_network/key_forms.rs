@@ -1,13 +1,13 @@
 //! `key import` takes a key in each usual form, and names what is no identity key. arti's own
 //! library writes the files of its key store.
 
-use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
-
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
-use support::program::{Answer, Place};
+use kit::{Answer, Place, assert_has};
 use tor_key_forge::{EncodableItem, KeystoreItem};
 use tor_llcrypto::pk::ed25519::{ExpandedKeypair, Keypair};
+
+use crate::common::{CLIENT, with_input};
 
 /// The seed of RFC 8032, section 7.1, test 1.
 const SEED: [u8; 32] = [
@@ -42,7 +42,7 @@ fn pem(label: &str, bytes: &[u8]) -> String {
 }
 
 fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    data_encoding::HEXLOWER.encode(bytes)
 }
 
 /// Breaks `text` into lines, as `base64` and `xxd -p` do.
@@ -51,19 +51,10 @@ fn wrapped(text: &str, width: usize) -> String {
     lines.map(|line| format!("{}\n", String::from_utf8_lossy(line))).collect()
 }
 
-/// Writes a file for us alone, with its directories.
-fn write(place: &Place, name: &str, contents: impl AsRef<[u8]>) {
-    let path = place.path(name);
-    let directory = path.parent().expect("it is in the place");
-    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(directory).expect("it is ours");
-    std::fs::write(&path, contents).expect("it is ours");
-    std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o600)).expect("it is ours");
-}
-
 /// Imports `source`, and checks that a new key exists exactly if the command succeeds.
 fn import(place: &Place, source: &str) -> Answer {
-    let said = place.rustbalance(&["key", "import", source, "imported.key"]);
-    let shown = place.rustbalance(&["key", "show", "imported.key"]);
+    let said = place.rustbalance(["key", "import", source, "imported.key"]);
+    let shown = place.rustbalance("key show imported.key");
     assert!(shown.out.starts_with(&said.out), "{said:?} {shown:?}");
     assert_eq!(std::fs::remove_file(place.path("imported.key")).is_ok(), said.code == 0);
     said
@@ -72,11 +63,6 @@ fn import(place: &Place, source: &str) -> Answer {
 fn assert_imported(place: &Place, source: &str, what: &str) {
     let said = import(place, source);
     assert_eq!((said.out, said.err), (format!("{ADDRESS}.onion\n"), String::new()), "{what}");
-}
-
-fn assert_refused(place: &Place, source: &str, words: &str) {
-    let said = import(place, source);
-    assert!(said.code == 1 && said.err.contains(words), "{words}: {said:?}");
 }
 
 #[test]
@@ -108,13 +94,12 @@ fn a_key_has_the_same_address_in_every_form_and_encoding() {
             ("hex with colons", with_colons.into()),
             ("plain", bytes.clone()),
         ] {
-            write(&place, "source", contents);
+            place.write_private("source", contents);
             assert_imported(&place, "source", &format!("{form}, {encoding}"));
         }
     }
-    let seed = std::fs::File::open(place.path("source")).expect("it was written");
-    let piped = place.command(&["key", "import", "-", "piped.key"]).stdin(seed).output();
-    assert_eq!(piped.expect("it was built").stdout, format!("{ADDRESS}.onion\n").as_bytes());
+    let piped = with_input(place.command("key import - piped.key"), SEED);
+    assert_eq!(piped.ok(), format!("{ADDRESS}.onion\n"));
 }
 
 #[test]
@@ -151,15 +136,14 @@ fn what_is_ambiguous_or_no_identity_key_is_named_and_gives_no_address() {
         (Vec::new(), "0 bytes"),
     ];
     for (contents, words) in refusals {
-        write(&place, "source", contents);
-        assert_refused(&place, "source", words);
+        place.write_private("source", contents);
+        import(&place, "source").fails(1, &[words]);
     }
     let blinded = "ks_hs_blind_id+20000_1440_43200.ed25519_expanded_private";
-    write(&place, blinded, arti_file(&key));
-    assert_refused(&place, blinded, "blinded key");
-    write(&place, ARTI_KEY, arti_file(&key));
-    let said = place.rustbalance(&["key", "show", ARTI_KEY]);
-    assert!(said.code == 1 && said.err.contains("rustbalance key import"), "{said:?}");
+    place.write_private(blinded, arti_file(&key));
+    import(&place, blinded).fails(1, &["blinded key"]);
+    place.write_private(ARTI_KEY, arti_file(&key));
+    place.rustbalance(["key", "show", ARTI_KEY]).fails(1, &["rustbalance key import"]);
 }
 
 #[test]
@@ -192,15 +176,16 @@ fn no_command_prints_a_key_that_stands_in_place_of_its_file() {
             let printed = format!("{}{}", said.out, said.err);
             let is_printed = text.lines().any(|line| printed.contains(&line[..line.len().min(40)]));
             assert!(said.code != 0 && !is_printed, "{command:?}: {said:?}");
+            if command == commands[0] {
+                assert_has(&said.err, &["looks like a key"]);
+            }
         }
-        let said = place.rustbalance(commands[0]);
-        assert!(said.err.contains("looks like a key"), "{said:?}");
     }
 
     // A file may have such a name.
     let name = hex(&SEED);
-    assert_eq!(place.rustbalance(&["key", "new", &format!("./{name}")]).code, 0);
-    assert_eq!(place.rustbalance(&["key", "csr", &name, "--nonce", &hex(&[7; 32])]).code, 0);
+    place.new_key(&format!("./{name}"));
+    place.rustbalance(["key", "csr", &name, "--nonce", &hex(&[7; 32])]).ok();
 }
 
 #[test]
@@ -208,26 +193,24 @@ fn a_directory_is_imported_if_it_holds_one_key() {
     let place = Place::new();
     let other = [7; 32];
     let site = "arti/keystore/hss/site";
-    write(&place, &format!("{site}/{ARTI_KEY}"), arti_file(&expanded(&SEED)));
+    place.write_private(&format!("{site}/{ARTI_KEY}"), arti_file(&expanded(&SEED)));
     let blinded = format!("{site}/ks_hs_blind_id+20000_1440_43200.ed25519_expanded_private");
-    write(&place, &blinded, arti_file(&expanded(&other)));
-    write(&place, "tor/site/hs_ed25519_secret_key", tor_file(&SEED));
+    place.write_private(&blinded, arti_file(&expanded(&other)));
+    place.write_private("tor/site/hs_ed25519_secret_key", tor_file(&SEED));
     let of_onionbalance = format!("onionbalance/{ADDRESS}.key");
-    write(&place, &of_onionbalance, pem("PRIVATE KEY", &[PKCS8_HEADER, &SEED].concat()));
+    place.write_private(&of_onionbalance, pem("PRIVATE KEY", &[PKCS8_HEADER, &SEED].concat()));
     for directory in [site, "arti/keystore/", "./arti", "tor", "onionbalance"] {
         assert_imported(&place, directory, directory);
     }
 
-    let client = "descriptor:x25519:QUQPACMJGCTVI5ELPXOLIPXXLIG36OQNEY4BV5HLUSUY5KU3JZVA\n";
-    write(&place, "tor/site/authorized_clients/one.auth", client);
-    assert_eq!(place.rustbalance(&["key", "import", "tor", "copy/master.key"]).code, 0);
-    assert!(place.path("copy/authorized_clients/one.auth").exists());
+    place.write_private("tor/site/authorized_clients/one.auth", CLIENT);
+    place.rustbalance("key import tor copy/master.key").ok();
+    assert!(place.has("copy/authorized_clients/one.auth"));
 
-    assert_refused(&place, ".", "has 3 keys");
-    assert_refused(&place, "copy", "give the key's file");
-    write(&place, &of_onionbalance, tor_file(&other));
-    assert_refused(&place, "onionbalance", "not of the address in its name");
-    let open = std::fs::Permissions::from_mode(0o777);
-    std::fs::set_permissions(place.path("arti/keystore"), open).expect("it is ours");
-    assert_refused(&place, "arti", "other users can write");
+    import(&place, ".").fails(1, &["has 3 keys"]);
+    import(&place, "copy").fails(1, &["give the key's file"]);
+    place.write_private(&of_onionbalance, tor_file(&other));
+    import(&place, "onionbalance").fails(1, &["not of the address in its name"]);
+    place.set_mode("arti/keystore", 0o777);
+    import(&place, "arti").fails(1, &["other users can write"]);
 }

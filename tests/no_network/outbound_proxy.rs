@@ -2,14 +2,13 @@
 //! answer. The proxy is a script of the test, and connects to nothing.
 
 use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
 
-use rustbalance_lab::backend;
-use support::program::{NO_NETWORK, Place};
-use support::running::Process;
-use support::{free_address, unfolded};
+use kit::{Place, Process, assert_has, assert_lacks, backend, free_address};
+use support::unfolded;
 
-/// What a proxy expects, and what it answers, in turn.
+use crate::common::{assert_line, configured, has_line, hello};
+
+/// Each message that a proxy expects, with its answer.
 type Script = Vec<(&'static [u8], &'static [u8])>;
 
 /// The request for the one relay of `NO_NETWORK`, with the login `ops:blue@door`.
@@ -24,7 +23,7 @@ const SOCKS5: &str = "socks5://ops:blue%40door@";
 
 /// Starts a proxy that closes a connection at the first byte that is not in its script.
 fn proxy(script: Script) -> String {
-    let follow = move |mut stream: TcpStream| {
+    backend(move |mut stream| {
         for (expected, answer) in &script {
             let mut asked = vec![0; expected.len()];
             if stream.read_exact(&mut asked).is_err() || asked != *expected {
@@ -33,21 +32,27 @@ fn proxy(script: Script) -> String {
             let _ = stream.write_all(answer);
         }
         let _ = stream.read(&mut [0]);
-    };
-    backend(follow).expect("loopback has ports")
+    })
 }
 
-fn place(url: &str) -> Place {
-    let place = Place::new();
-    place.configure(&format!(
-        "state_dir = 'state'\n[[service]]\n[[service.port]]\nvirtual = 80\nhello = true\n\
-         [turbo]\ninstances = 1\n[arti.channel]\noutbound_proxy = '{url}'\n{NO_NETWORK}"
-    ));
-    place
+fn place(login: &str, address: &str) -> Place {
+    configured(hello().set("arti.channel.outbound_proxy", format!("{login}{address}")))
 }
 
 fn says(place: &Place, command: &str) -> String {
-    unfolded(&place.rustbalance(&[command, "--config", "rustbalance.toml"]).out)
+    unfolded(&place.run(command).out)
+}
+
+/// Asserts that `doctor`, the log and the status name a proxy with its answer, and hide its login.
+fn assert_named(login: &str, address: &str, answer: &str) {
+    let (place, name) = (place(login, address), format!("the outbound_proxy {address} "));
+    let before = says(&place, "doctor");
+    let process = Process::start(&place);
+    process.wait_until(answer, 90, || has_line(&process.err(), &[&name, answer]));
+    for text in [before, process.err(), says(&place, "status"), says(&place, "doctor")] {
+        assert_line(&text, &[&name, answer]);
+        assert_lacks(&text, &["door"]);
+    }
 }
 
 #[test]
@@ -59,12 +64,11 @@ fn each_kind_of_proxy_gets_its_login() {
         ("socks4://ops@", vec![(SOCKS4_CONNECT, &[0, 0x5a, 0, 0, 0, 0, 0, 0])]),
     ];
     for (login, script) in cases {
-        let place = place(&format!("{login}{}", proxy(script)));
-        let doctor = says(&place, "doctor");
-        assert!(doctor.contains("reaches a relay"), "{login}: {doctor}");
-        Process::start(&place).wait_for(login, |process| {
-            (process.status()?["network"]["connected_total"].as_u64() > Some(0)).then_some(())
-        });
+        let place = place(login, &proxy(script));
+        assert_has(&says(&place, "doctor"), &["reaches a relay"]);
+        let process = Process::start(&place);
+        process
+            .wait_for(login, 90, |status| status["network"]["connected_total"].as_u64() > Some(0));
     }
 }
 
@@ -81,24 +85,9 @@ fn a_proxy_that_gives_no_connection_is_named_with_its_answer() {
         (SOCKS5, proxy(vec![SOCKS5_METHODS, accepted, (SOCKS5_CONNECT, not_allowed)]), "ALLOWED"),
         ("socks5://", proxy(vec![(&[5, 1, 0], &[5, 255])]), "asks for a login"),
     ];
-    let check = |login: &str, address: &str, answer: &str| {
-        let place = place(&format!("{login}{address}"));
-        let name = format!("the outbound_proxy {address} ");
-        let names_it = |text: &str| {
-            assert!(!text.contains("door"), "{text}");
-            text.lines().any(|line| line.contains(&name) && line.contains(answer))
-        };
-        let doctor = says(&place, "doctor");
-        assert!(names_it(&doctor), "{answer}: {doctor}");
-        let mut process = Process::start(&place);
-        process.wait_for(answer, |process| names_it(&process.read("err")).then_some(()));
-        for text in [says(&place, "status"), says(&place, "doctor")] {
-            assert!(names_it(&text), "{answer}: {text}");
-        }
-    };
     std::thread::scope(|scope| {
         for (login, address, answer) in &cases {
-            scope.spawn(|| check(login, address, answer));
+            scope.spawn(|| assert_named(login, address, answer));
         }
     });
 }

@@ -1,140 +1,96 @@
 //! An address keeps its protections until the configuration gives them up.
 
-use support::program::{Answer, NO_NETWORK, Place};
-use support::running::Process;
+use std::net::TcpListener;
 
-const PRIVATE: &str = "clients.directory = 'clients'";
+use kit::{Config, Process, assert_has, assert_lacks};
+use support::seccomp::without_connections;
 
-/// The key that a service with the default name gets.
-const KEY: &str = "key = 'state/main.key'";
+use crate::common::{RECIPIENT, assert_no_start, configured, hello, listener};
+use crate::reload::reload;
 
-/// Writes a configuration with these lines at its top, and these in its service.
-fn configure(place: &Place, top: &str, service: &str) {
-    place.configure(&format!(
-        "state_dir = 'state'\nturbo.instances = 1\n{top}\n[[service]]\n{service}\n\
-         [[service.port]]\nvirtual = 80\nhello = true\n{NO_NETWORK}"
-    ));
+/// Gives the service another name, and the key that it has made under its first.
+const RENAMED: &str = "name = 'renamed'\nkey = 'state/main.key'";
+
+fn private() -> Config {
+    hello().service("clients.directory = 'clients'")
 }
 
 /// Returns a proxy that never answers, and the line that names it.
-fn proxy() -> (std::net::TcpListener, String) {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("loopback is up");
-    let address = listener.local_addr().expect("it is bound");
+fn proxy() -> (TcpListener, String) {
+    let (listener, address) = listener();
     (listener, format!("arti.channel.outbound_proxy = 'socks5://{address}'"))
-}
-
-fn run(place: &Place, words: &str) -> Answer {
-    place.rustbalance(&words.split(' ').collect::<Vec<_>>())
-}
-
-/// Runs a command on the running process.
-fn command(place: &Place, words: &str) -> Answer {
-    run(place, &format!("{words} --socket state/admin.sock"))
-}
-
-fn assert_refused(answer: &Answer, words: &str) {
-    assert!(answer.code == 78 && answer.err.contains(words), "{words}: {answer:?}");
-}
-
-fn assert_no_start(place: &Place, words: &str) {
-    for subcommand in ["check", "run"] {
-        assert_refused(&run(place, &format!("{subcommand} --config rustbalance.toml")), words);
-    }
 }
 
 #[test]
 fn an_address_that_went_through_a_proxy_is_served_directly_only_with_direct_links() {
-    let place = Place::new();
+    const DIRECT: &str = "direct_links = true";
     let (_listener, proxy) = proxy();
-    configure(&place, &proxy, "");
-    drop(Process::start(&place));
-    assert_refused(&run(&place, "run --hello --state-dir state"), "direct_links = true");
-    for top in ["", "arti.channel.outbound_proxy = ''"] {
-        configure(&place, top, &format!("name = 'renamed'\n{KEY}"));
-        assert_no_start(&place, "direct_links = true");
+    let place = configured(hello().with(&proxy));
+    Process::start(&place);
+    without_connections(|| place.rustbalance("run --hello --state-dir state")).fails(78, &[DIRECT]);
+    for line in ["", "arti.channel.outbound_proxy = ''"] {
+        place.configure(hello().service(RENAMED).with(line));
+        assert_no_start(&place, &[DIRECT]);
     }
-    let generated = run(&place, "ctor generate --config rustbalance.toml generated");
-    assert_refused(&generated, "direct_links = true");
-    configure(&place, &format!("direct_links = true\n{proxy}"), "");
-    assert_no_start(&place, "remove `direct_links`");
+    place.run("ctor generate generated").fails(78, &[DIRECT]);
+    place.configure(hello().with(DIRECT).with(&proxy));
+    assert_no_start(&place, &["remove `direct_links`"]);
 
     // Another address needs no line, and the first one does not come back as an added service.
-    configure(&place, "", "name = 'other'");
-    let process = Process::start(&place);
-    let added = command(&place, "service add --port 80=unix:app.sock --key state/main.key");
-    assert!(added.code != 0 && added.err.contains("direct_links = true"), "{added:?}");
-    drop(process);
-    configure(&place, "direct_links = true", "");
-    drop(Process::start(&place));
+    let other = hello().service("name = 'other'").start_offline_in(&place);
+    other.run("service add --port 80=unix:app.sock --key state/main.key").fails(1, &[DIRECT]);
+    drop(other);
+    hello().with(DIRECT).start_offline_in(&place);
 
-    std::fs::write(place.path("state/served.json"), "{").expect("there is room");
-    assert_no_start(&place, "served.json");
+    place.write("state/served.json", "{");
+    assert_no_start(&place, &["served.json"]);
 }
 
 #[test]
 fn a_private_address_stays_private_under_another_name_also_while_its_key_is_sealed() {
-    let place = Place::new();
-    configure(&place, "", PRIVATE);
-    let process = Process::start(&place);
-    let renamed = format!("name = 'renamed'\n{KEY}");
-    configure(&place, "", &renamed);
-    assert_refused(&command(&place, "reload"), "public = true");
-    drop(process);
-    assert_no_start(&place, "public = true");
+    let process = private().start_offline();
+    let place = &process.place;
+    reload(&process, hello().service(RENAMED)).fails(78, &["public = true"]);
+    process.kill();
+    assert_no_start(place, &["public = true"]);
 
-    std::fs::write(place.path("passphrase"), "correct horse battery").expect("there is room");
-    let mut seal = place.command(&["key", "seal", "state/main.key", "sealed.key"]);
-    let passphrase = std::fs::File::open(place.path("passphrase")).expect("it was written");
-    let sealed = seal.args(["--passphrase-fd", "0"]).stdin(passphrase).output();
-    let sealed = sealed.expect("the binary was built");
-    assert!(sealed.status.success(), "{sealed:?}");
-    configure(&place, "vault.unlock = 'wait'", "name = 'renamed'\nkey = 'sealed.key'");
-    assert_no_start(&place, "public = true");
+    place.rustbalance(format!("key seal state/main.key sealed.key --recipient {RECIPIENT}")).ok();
+    place.configure(
+        hello().service(RENAMED).service("key = 'sealed.key'").set("vault.unlock", "wait"),
+    );
+    assert_no_start(place, &["public = true"]);
 
-    configure(&place, "", &format!("{renamed}\nclients.public = true"));
-    let process = Process::start(&place);
-    assert!(process.status().is_some_and(|status| status["services"][0]["clients"].is_null()));
+    let public = hello().service(RENAMED).service("clients.public = true").start_offline_in(place);
+    assert!(public.main()["clients"].is_null());
 }
 
 #[test]
 fn a_renamed_service_keeps_its_removals() {
-    let place = Place::new();
-    configure(&place, "", PRIVATE);
-    let process = Process::start(&place);
-    assert_eq!(command(&place, "client add bob").code, 0);
+    let process = private().start_offline();
+    process.ask("client add bob");
     // A directory in place of the file cannot be unlinked, like a file on a read-only mount.
-    let file = place.path("clients/bob.auth");
-    let key = std::fs::read(&file).expect("it was written");
-    std::fs::remove_file(&file).and_then(|()| std::fs::create_dir(&file)).expect("it is ours");
-    assert_eq!(command(&place, "client remove bob").code, 0);
-    drop(process);
-    std::fs::remove_dir(&file).and_then(|()| std::fs::write(&file, key)).expect("it is ours");
-    configure(&place, "", &format!("name = 'renamed'\n{KEY}\n{PRIVATE}"));
-    let _process = Process::start(&place);
-    assert_eq!(command(&place, "client list --json").out.trim(), "[]");
+    process.place.shell("mv clients/bob.auth .; mkdir clients/bob.auth");
+    process.ask("client remove bob");
+    process.kill();
+    process.place.shell("rmdir clients/bob.auth; mv bob.auth clients");
+    let renamed = private().service(RENAMED).start_offline_in(&process.place);
+    assert_eq!(renamed.ask("client list --json"), "[]");
 }
 
 #[test]
 fn an_added_service_is_not_recorded() {
-    let place = Place::new();
     let (_listener, proxy) = proxy();
-    configure(&place, &proxy, "");
-    let _process = Process::start(&place);
-    let record = || std::fs::read(place.path("state/served.json")).expect("it was written");
-    let before = record();
-    let added = command(&place, "service add --port 80=unix:app.sock");
-    assert_eq!(added.code, 0, "{added:?}");
-    assert_eq!(record(), before);
+    let process = hello().with(proxy).start_offline();
+    let before = process.place.read("state/served.json");
+    process.ask("service add --port 80=unix:app.sock");
+    assert_eq!(process.place.read("state/served.json"), before);
 }
 
 #[test]
 fn a_reload_fails_for_a_protection_that_it_cannot_apply() {
-    let place = Place::new();
     let (_listener, proxy) = proxy();
-    let control = format!("control.listen = 'unix:{}'", place.path("control").display());
-    let base = format!("{control}\ncontrol.cookie_file = 'cookie'");
-    configure(&place, &base, "");
-    let _process = Process::start(&place);
+    let base = || hello().with("[control]\nlisten = 'unix:control'\ncookie_file = 'cookie'");
+    let process = base().start_offline();
     for (line, key) in [
         (proxy.as_str(), "[arti.channel]"),
         ("arti.path_rules.reachable_addrs = ['127.0.0.0/8:443']", "[arti.path_rules]"),
@@ -143,76 +99,62 @@ fn a_reload_fails_for_a_protection_that_it_cannot_apply() {
         ("vault.memory = 'require'", "[vault] memory"),
         ("control.default_pow = true", "[control]"),
     ] {
-        configure(&place, &format!("{base}\n{line}"), "");
-        let answer = command(&place, "reload");
-        assert_refused(&answer, key);
-        assert_refused(&answer, "`rustbalance upgrade` or restart");
+        reload(&process, base().with(line)).fails(78, &[key, "`rustbalance upgrade` or restart"]);
     }
-    configure(&place, &format!("{base}\narti.system.memory.max = '1 GB'"), "");
-    let answer = command(&place, "reload");
-    assert!(answer.code == 0 && answer.out.contains("after a restart"), "{answer:?}");
+    let answer = reload(&process, base().set("arti.system.memory.max", "1 GB"));
+    assert_has(&answer.ok(), &["after a restart"]);
+}
+
+const CLIENTS: [&str; 5] = ["alice", "bob", "carol", "dave", "erin"];
+
+/// Asserts that a reload of `config` fails, and shuts out all clients but these.
+#[track_caller]
+fn assert_leaves(process: &Process, config: Config, left: &[&str]) {
+    let answer = reload(process, config);
+    assert!(answer.code == 78 && answer.out.contains("shut out"), "{answer:?}");
+    let list = process.ask("client list");
+    assert_eq!(Vec::from_iter(CLIENTS.into_iter().filter(|name| list.contains(name))), left);
 }
 
 #[test]
 fn a_reload_that_fails_still_shuts_removed_clients_out() {
-    let place = Place::new();
     let (_listener, proxy) = proxy();
-    configure(&place, "", PRIVATE);
-    let mut process = Process::start(&place);
-    let names = ["alice", "bob", "carol", "dave", "erin"];
-    for name in names {
-        assert_eq!(command(&place, &format!("client add {name}")).code, 0);
+    let process = private().start_offline();
+    let place = &process.place;
+    for name in CLIENTS {
+        process.ask(["client", "add", name]);
     }
-    let file = |name: &str| place.path(&format!("clients/{name}.auth"));
-    let assert_left = |left: &[&str]| {
-        let answer = command(&place, "reload");
-        assert!(answer.code == 78 && answer.out.contains("shut out"), "{answer:?}");
-        let list = command(&place, "client list").out;
-        assert_eq!(Vec::from_iter(names.into_iter().filter(|name| list.contains(name))), left);
-    };
-    for (index, top) in [proxy.as_str(), "misspelt = 1"].into_iter().enumerate() {
-        configure(&place, top, PRIVATE);
-        std::fs::remove_file(file(names[index])).expect("it was written");
-        assert_left(&names[index + 1..]);
-    }
-    configure(&place, "", PRIVATE);
-    std::fs::write(file("carol"), "# has left").expect("it is ours");
-    assert_left(&["dave", "erin"]);
-    std::fs::remove_file(file("carol")).expect("it is still there");
+    place.remove("clients/alice.auth");
+    assert_leaves(&process, private().with(&proxy), &CLIENTS[1..]);
+    place.remove("clients/bob.auth");
+    assert_leaves(&process, private().with("misspelt = 1"), &CLIENTS[2..]);
+    place.write("clients/carol.auth", "# has left");
+    assert_leaves(&process, private(), &["dave", "erin"]);
 
-    std::fs::create_dir(place.path("moved")).expect("there is room");
-    std::fs::copy(file("erin"), place.path("moved/erin.auth")).expect("there is room");
-    configure(&place, &proxy, "clients.directory = 'moved'");
-    assert_left(&["erin"]);
-    process.wait_for("the circuits close", |process| process.read("err").find("closed the circ"));
+    place.shell("rm clients/carol.auth; mkdir moved; cp clients/erin.auth moved");
+    assert_leaves(&process, hello().with(&proxy).service("clients.directory = 'moved'"), &["erin"]);
+    process.wait_for_log("closed the circ", 90);
     // Dave's file was left alone, so he is back with the first directory.
-    configure(&place, "", PRIVATE);
-    assert_eq!(command(&place, "reload").code, 0);
-    assert!(command(&place, "client list").out.contains("dave"));
+    reload(&process, private()).ok();
+    assert_has(&process.ask("client list"), &["dave"]);
 }
 
 #[test]
 fn neither_a_reload_nor_an_upgrade_replaces_an_address_with_a_new_key() {
-    let place = Place::new();
-    let check = || run(&place, "check --config rustbalance.toml");
-    configure(&place, "", "");
-    assert!(check().out.contains("\"main\" would get a new key"), "{:?}", check());
+    let place = configured(hello());
+    assert_has(&place.run("check").out, &["\"main\" would get a new key"]);
     let process = Process::start(&place);
-    assert!(!check().out.contains("new key"), "{:?}", check());
-    let onion = || process.status().map(|status| status["services"][0]["onion"].to_string());
-    let before = onion();
+    assert_lacks(&place.run("check").out, &["new key"]);
+    let onion = process.main()["onion"].take();
 
-    configure(&place, "", "name = 'shop'");
-    assert!(check().out.contains("\"shop\" would get a new key"), "{:?}", check());
-    assert_refused(&command(&place, "reload"), "name its key file with `key`");
-    let upgrade = run(&place, "run --take-over --config rustbalance.toml");
-    assert_refused(&upgrade, "the running process may serve it");
-    assert!(!place.path("state/shop.key").exists() && onion() == before);
+    place.configure(hello().service("name = 'shop'"));
+    assert_has(&place.run("check").out, &["\"shop\" would get a new key"]);
+    process.run("reload").fails(78, &["name its key file with `key`"]);
+    place.run("run --take-over").fails(78, &["the running process may serve it"]);
+    assert!(!place.has("state/shop.key") && process.main()["onion"] == onion);
 
-    configure(&place, "", &format!("name = 'shop'\n{KEY}"));
-    assert_eq!(command(&place, "reload").code, 0);
-    configure(&place, "", "name = 'wiki'");
-    assert_refused(&command(&place, "reload"), "state/wiki.key` first");
-    assert_eq!(run(&place, "key new state/wiki.key").code, 0);
-    assert!(command(&place, "reload").out.contains("\"wiki\" is added"));
+    reload(&process, hello().service("name = 'shop'\nkey = 'state/main.key'")).ok();
+    reload(&process, hello().service("name = 'wiki'")).fails(78, &["state/wiki.key` first"]);
+    place.new_key("state/wiki.key");
+    assert_has(&process.ask("reload"), &["\"wiki\" is added"]);
 }

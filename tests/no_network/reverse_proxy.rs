@@ -1,98 +1,51 @@
 //! The dashboard behind the real nginx, as the manual has it, and checked by the real HAProxy.
 
-use std::fs::File;
 use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
 use std::os::unix::net::UnixStream;
-use std::process::{Child, Command};
+use std::process::Command;
 
-use nix::sys::signal::Signal;
-use rustbalance_lab::{free_port, require, wait_until};
-use support::manual::recipe;
-use support::program::{NO_NETWORK, Place};
-use support::running::Process;
+use kit::manual::recipe;
+use kit::{NginxConfig, Place, Process, Program, Signal, free_address};
+
+use crate::common::{connect, hello};
 
 /// A name that browsers lead to loopback, and that the dashboard knows only from `[admin] hosts`.
 const NAME: &str = "proxy.localhost";
 
-/// A proxy's process; killed when dropped.
-struct Proxy(Child);
-
-impl Proxy {
-    /// Run a program in the place, with its errors in the file `proxy.log`.
-    fn start(place: &Place, program: &str, arguments: &[&str]) -> Proxy {
-        require(&[program]).expect("scripts/setup installs the proxies");
-        let log = File::create(place.path("proxy.log")).expect("the place is writable");
-        let mut command = Command::new(program);
-        command.args(arguments).current_dir(place.path("")).stderr(log);
-        Proxy(command.spawn().expect("the program is installed"))
-    }
-}
-
-impl Drop for Proxy {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
-/// A process with a dashboard, and the dashboard's address.
-fn dashboard(place: &Place) -> (Process<'_>, String) {
-    let address = format!("127.0.0.1:{}", free_port().expect("loopback has room"));
-    place.configure(&format!(
-        "state_dir = \"state\"\n[turbo]\ninstances = 1\n[admin]\nlisten = \"{address}\"\n\
-         hosts = [\"{NAME}\"]\n[[service]]\n[[service.port]]\nvirtual = 80\n\
-         backends = [\"unix:backend.sock\"]\n{NO_NETWORK}"
-    ));
-    set_clocks(place, "+0");
-    (start(place, &address), address)
-}
-
-/// Starts the configured process, with the clocks that [`set_clocks`] sets.
-fn start<'a>(place: &'a Place, address: &str) -> Process<'a> {
-    let mut command = place.command(&["run", "--config", "rustbalance.toml"]);
-    command.env("LD_PRELOAD", "/usr/$LIB/faketime/libfaketime.so.1");
-    command.env("FAKETIME_TIMESTAMP_FILE", place.path("clocks"));
-    command.envs([("FAKETIME_CACHE_DURATION", "1"), ("FAKETIME_DISABLE_SHM", "1")]);
-    let mut process = Process::spawn(place, command);
-    process.wait_for("the dashboard listens", |_| TcpStream::connect(address).ok());
+/// Starts a process with a dashboard at `address`, and with the clocks that [`set_clocks`] sets.
+fn start(place: &Place, address: &str) -> Process {
+    let process = hello()
+        .backends(["unix:backend.sock"])
+        .with(format!("[admin]\nlisten = '{address}'\nhosts = ['{NAME}']"))
+        .env("LD_PRELOAD", "/usr/$LIB/faketime/libfaketime.so.1")
+        .env("FAKETIME_TIMESTAMP_FILE", place.name("clocks"))
+        .env("FAKETIME_CACHE_DURATION", 1)
+        .env("FAKETIME_DISABLE_SHM", 1)
+        .start_offline_in(place);
+    process.wait_until("the dashboard listens", 90, || connect(address));
     process
 }
 
 /// Shifts the wall clock and the monotonic clock, in faketime(1)'s words.
 fn set_clocks(place: &Place, offset: &str) {
-    let written = rustbalance_types::whole_file::replace(&place.path("clocks"), offset.as_bytes());
-    written.expect("the place is writable");
+    place.shell(&format!("printf {offset} > clocks.new; mv clocks.new clocks"));
 }
 
-/// nginx with the manual's `server`, a new certificate, and the user `alice`.
-fn nginx(place: &Place, port: u16, dashboard: &str) -> Proxy {
-    let arguments = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=test \
-                     -keyout dashboard.key -out dashboard.crt";
-    let mut openssl = Command::new("openssl");
-    let made = openssl.args(arguments.split(' ')).current_dir(place.path("")).output();
-    assert!(made.as_ref().is_ok_and(|made| made.status.success()), "{made:?}");
-    let listen = format!("listen 127.0.0.1:{port}");
+/// Starts nginx with the manual's `server`, a new certificate, and the user `alice`.
+fn nginx(place: &Place, address: &str, dashboard: &str) -> Program {
+    place.shell(
+        "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=test \
+         -keyout dashboard.key -out dashboard.crt",
+    );
+    place.write("dashboard.users", "alice:{PLAIN}a1\n");
     let changes = [
-        ("listen 443", listen.as_str()),
+        ("listen 443", &*format!("listen {address}")),
         ("127.0.0.1:9180", dashboard),
         ("tor.example.org", NAME),
         ("/etc/nginx/", ""),
     ];
     let server = recipe("docs/tasks/dashboard.md", "Behind a reverse proxy", &changes);
-    let temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
-        .map(|kind| format!("{kind}_temp_path {kind};\n"))
-        .concat();
-    let config = format!(
-        "daemon off;\nmaster_process off;\npid nginx.pid;\nevents {{}}\n\
-         http {{\naccess_log off;\n{temporary}{server}}}\n"
-    );
-    for (file, text) in [("nginx.conf", config.as_str()), ("dashboard.users", "alice:{PLAIN}a1\n")]
-    {
-        std::fs::write(place.path(file), text).expect("the place is writable");
-    }
-    let prefix = place.path("").display().to_string();
-    Proxy::start(place, "nginx", &["-e", "stderr", "-p", &prefix, "-c", "nginx.conf"])
+    NginxConfig::http(&server).start(&place.path(""), address)
 }
 
 #[test]
@@ -109,31 +62,39 @@ fn a_browser_behind_nginx_acts_and_shows_each_outage_in_firefox() {
 /// Runs these groups of the browser's steps, with TLS and a password.
 fn browse_behind_nginx(browser: &str, groups: &[&str]) {
     let Some(mut node) = support::browser::dashboard_steps(browser) else { return };
-    let place = Place::new();
-    let (mut process, address) = dashboard(&place);
-    let port = free_port().expect("loopback has room");
-    let _nginx = nginx(&place, port, &address);
-    wait_until("nginx listens", 30, || TcpStream::connect(("127.0.0.1", port)).ok())
-        .unwrap_or_else(|error| panic!("{error}\n{}", process.read("proxy.log")));
-    node.env("RUSTBALANCE_URL", format!("https://{NAME}:{port}"));
-    node.env("RUSTBALANCE_TOKEN", process.read("state/admin.token").trim());
+    let (place, address, front) = (Place::new(), free_address().to_string(), free_address());
+    set_clocks(&place, "+0");
+    let mut process = start(&place, &address);
+    let nginx = nginx(&place, &front.to_string(), &address);
+    node.env("RUSTBALANCE_URL", format!("https://{NAME}:{}", front.port()));
+    node.env("RUSTBALANCE_TOKEN", place.read("state/admin.token").trim());
     node.env("RUSTBALANCE_PROXY_LOGIN", "alice:a1").args(groups);
     let steps = support::browser::run(&mut node, |action| match action {
         "hang" => process.signal(Signal::SIGSTOP),
         "continue" => process.signal(Signal::SIGCONT),
-        "die" => process.child.kill().and_then(|()| process.child.wait()).map(drop).expect("ours"),
+        "die" => process.kill(),
         "start" => process = start(&place, &address),
         "age by a day" => set_clocks(&place, "+25h"),
         _ => panic!("the steps ask for {action:?}"),
     });
-    let logs = || process.read("proxy.log") + &process.read("err");
-    eprintln!("{}", steps.unwrap_or_else(|steps| panic!("{steps}\n{}", logs())));
+    eprintln!("{}", process.expect(steps.map_err(|steps| steps + &nginx.log())));
+}
+
+/// Returns the status code of HAProxy's last check of the server `name`, once there is one.
+fn check_code(place: &Place, name: &str) -> Option<u16> {
+    let mut socket = UnixStream::connect(place.path("stats.sock")).ok()?;
+    let mut table = String::new();
+    socket.write_all(b"show stat\n").and_then(|()| socket.read_to_string(&mut table)).ok()?;
+    let column = table.split(',').position(|name| name == "check_code")?;
+    let row = table.lines().find(|row| row.starts_with(&format!("{name},{name},")))?;
+    row.split(',').nth(column)?.parse().ok().filter(|code| *code > 0)
 }
 
 #[test]
 fn haproxy_tells_alive_from_ready_without_naming_a_host() {
-    let place = Place::new();
-    let (mut process, address) = dashboard(&place);
+    let (place, address) = (Place::new(), free_address().to_string());
+    set_clocks(&place, "+0");
+    let process = start(&place, &address);
     let paths = ["healthz", "readyz", "login"];
     let sections = paths.map(|path| {
         format!(
@@ -141,19 +102,15 @@ fn haproxy_tells_alive_from_ready_without_naming_a_host() {
              server {path} {address} check\n"
         )
     });
-    let config = format!("global\n  stats socket unix@stats.sock\n{}", sections.concat());
-    std::fs::write(place.path("haproxy.cfg"), config).expect("the place is writable");
-    let _haproxy = Proxy::start(&place, "haproxy", &["-db", "-f", "haproxy.cfg"]);
-    let codes = process.wait_for("HAProxy has checked each path", |_| {
-        let mut socket = UnixStream::connect(place.path("stats.sock")).ok()?;
-        let mut table = String::new();
-        socket.write_all(b"show stat\n").and_then(|()| socket.read_to_string(&mut table)).ok()?;
-        let column = table.split(',').position(|name| name == "check_code")?;
-        let code = |path: &str| {
-            let row = table.lines().find(|row| row.starts_with(&format!("{path},{path},")))?;
-            row.split(',').nth(column)?.parse::<u16>().ok().filter(|code| *code > 0)
-        };
-        paths.into_iter().map(code).collect::<Option<Vec<_>>>()
-    });
+    place.write(
+        "haproxy.cfg",
+        format!("global\n  stats socket unix@stats.sock\n{}", sections.concat()),
+    );
+    let _haproxy = Program::start(place.enter(&mut Command::new("haproxy")).args([
+        "-db",
+        "-f",
+        "haproxy.cfg",
+    ]));
+    let codes = paths.map(|path| process.wait_until(path, 90, || check_code(&place, path)));
     assert_eq!(codes, [200, 503, 421]);
 }

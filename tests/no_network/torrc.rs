@@ -11,89 +11,79 @@ mod keys;
 mod names;
 mod protections;
 
-use std::os::unix::fs::DirBuilderExt as _;
-use std::process::Command;
+use kit::{Answer, NO_NETWORK, Place, assert_has, assert_lacks};
+use support::seccomp::without_connections;
 
-use support::program::{Answer, NO_NETWORK, Place, without_connections};
+use crate::common::{CLIENT, listener};
 
 /// The least that a service has.
 const SERVICE: &str = "HiddenServiceDir site\nHiddenServicePort 80\n";
 
-/// A client's file.
-const CLIENT: &str = "descriptor:x25519:QUQPACMJGCTVI5ELPXOLIPXXLIG36OQNEY4BV5HLUSUY5KU3JZVA\n";
-
-/// Make a directory for us alone.
-fn directory(place: &Place, name: &str) {
-    let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(place.path(name));
-    made.expect("the place is ours");
-}
-
-/// Write a file.
-fn write(place: &Place, name: &str, contents: impl AsRef<[u8]>) {
-    std::fs::write(place.path(name), contents).expect("the place is ours");
-}
-
-/// A place with the `HiddenServiceDir` `site`, as tor makes it.
+/// Returns a place with the `HiddenServiceDir` `site`, as tor makes it, and the directory `etc`.
 fn place() -> Place {
     let place = Place::new();
-    directory(&place, "site/authorized_clients");
-    let made = place.rustbalance(&["key", "new", "site/hs_ed25519_secret_key"]);
-    write(&place, "site/hostname", made.out);
+    place.directory("site/authorized_clients");
+    place.directory("etc");
+    place.write("site/hostname", place.new_key("site/hs_ed25519_secret_key") + "\n");
     place
 }
 
-/// Import a text.
 fn import(place: &Place, torrc: impl AsRef<[u8]>) -> Answer {
-    write(place, "torrc", torrc);
-    place.rustbalance(&["import", "torrc", "torrc"])
+    place.write("torrc", torrc);
+    place.rustbalance("import torrc torrc")
 }
 
-/// The tables that a text becomes.
+/// Imports the last text again, and leaves these options out.
+fn import_without(place: &Place, options: &str) -> Answer {
+    place.rustbalance(["import", "torrc", "torrc", "--without", options])
+}
+
+/// Returns the tables that a text becomes.
 fn tables(place: &Place, torrc: impl AsRef<[u8]>) -> toml::Table {
-    let said = import(place, torrc);
-    assert_eq!(said.code, 0, "{said:?}");
-    said.out.parse().unwrap_or_else(|error| panic!("{error}\n{}", said.out))
+    import(place, torrc).ok().parse().expect("an import prints TOML")
 }
 
-/// The import ends with 78, prints no configuration, and says this.
-fn assert_refused(place: &Place, torrc: &str, words: &str) {
+/// Asserts that the import ends with 78, prints nothing, and says this. Returns its errors.
+#[track_caller]
+fn assert_refused(place: &Place, torrc: &str, words: &str) -> String {
     let said = import(place, torrc);
-    assert!(
-        said.code == 78 && said.out.is_empty() && said.err.contains(words),
-        "{words}: {said:?}"
-    );
+    assert_eq!(said.out, "", "{torrc}");
+    said.fails(78, &[words])
 }
 
-/// What tor prints with these arguments for the file `torrc`, unless it refuses the file. With
-/// these arguments tor opens no socket.
-fn tor(place: &Place, arguments: &[&str]) -> Option<String> {
-    write(place, "defaults", "DataDirectory data\n");
-    let mut tor = Command::new("tor");
-    tor.args(["--quiet", "--defaults-torrc", "defaults", "-f", "torrc"]).args(arguments);
-    let output = tor.current_dir(place.path("")).output().expect("tor is installed");
+/// As [`assert_refused`], for `lines` after [`SERVICE`].
+#[track_caller]
+fn assert_line_refused(place: &Place, lines: &str, words: &str) -> String {
+    assert_refused(place, &format!("{SERVICE}{lines}\n"), words)
+}
+
+/// Returns what tor prints with these arguments for the file `torrc`, unless it refuses the file.
+/// With these arguments tor opens no socket.
+fn tor(place: &Place, arguments: &str) -> Option<String> {
+    place.write("defaults", "DataDirectory data\n");
+    let mut tor = std::process::Command::new("tor");
+    tor.args(["--quiet", "--defaults-torrc", "defaults", "-f", "torrc"]).args(arguments.split(' '));
+    let output = place.enter(&mut tor).output().expect("tor is installed");
     output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// tor and the import read a text alike: it becomes the same tables as tor's own dump of it.
+/// Asserts that a text becomes the same tables as tor's own dump of it, and returns them.
 fn assert_read_as_by_tor(place: &Place, torrc: &str) -> toml::Table {
     let ours = tables(place, torrc);
-    let dump = tor(place, &["--dump-config", "short"]);
-    let dump = dump.unwrap_or_else(|| panic!("tor refuses {torrc:?}"));
+    let dump = tor(place, "--dump-config short").expect(torrc);
     assert_eq!(ours, tables(place, &dump), "{torrc:?} and {dump:?}");
     ours
 }
 
-/// Run the commands at the head of a printed configuration in a shell, and then `check`.
+/// Runs the commands at the head of a printed configuration in a shell, and then `check`.
 fn follow(place: &Place, printed: &str) -> Answer {
     for command in printed.lines().filter_map(|line| line.strip_prefix("#   rustbalance ")) {
-        let mut shell = Command::new("sh");
-        shell.args(["-c", &format!("\"$0\" {command}"), support::binary()]);
-        let output = shell.current_dir(place.path("etc")).output().expect("there is a shell");
-        assert!(output.status.success(), "{command}: {output:?}");
+        place.shell(&format!("cd etc; \"$0\" {command}"));
     }
-    write(place, "etc/rustbalance.toml", format!("{printed}{NO_NETWORK}"));
-    let check = ["check", "--config", "etc/rustbalance.toml", "--state-dir", "state"];
-    without_connections(|| place.rustbalance(&check))
+    place.write("etc/rustbalance.toml", format!("{printed}{NO_NETWORK}"));
+    without_connections(|| {
+        place.rustbalance("check --config etc/rustbalance.toml --state-dir state")
+    })
 }
 
 #[test]
@@ -135,22 +125,17 @@ fn every_line_of_a_service_has_its_key_and_its_comment_and_the_result_is_accepte
         let fate = said.out.split_once(&comment).and_then(|(_, rest)| rest.lines().next());
         assert!(fate.is_some_and(|fate| !fate.is_empty()), "{line}:\n{}", said.out);
     }
-    assert!(said.out.contains("MaxStreams 5\n#     -> nothing: torrc:14 replaces it"), "{said:?}");
-    directory(&place, "etc");
-    let checked = follow(&place, &said.out);
-    assert_eq!((checked.code, said.err.as_str()), (0, ""), "{checked:?}");
+    assert_has(&said.out, &["MaxStreams 5\n#     -> nothing: torrc:14 replaces it"]);
+    assert_eq!(said.err, "");
+    follow(&place, &said.out).ok();
 }
 
 #[test]
 fn check_in_these_tests_reaches_no_backend() {
     let place = place();
-    let backend = std::net::TcpListener::bind("127.0.0.1:0").expect("loopback has ports");
-    let address = backend.local_addr().expect("it is bound");
+    let (_backend, address) = listener();
     let said = import(&place, format!("HiddenServiceDir site\nHiddenServicePort 80 {address}\n"));
-    directory(&place, "etc");
-    let checked = follow(&place, &said.out);
-    let warning = format!("cannot connect to the backend {address}");
-    assert!(checked.code == 0 && checked.err.contains(&warning), "{checked:?}");
+    follow(&place, &said.out).warns(&[&format!("cannot connect to the backend {address}")]);
 }
 
 #[test]
@@ -207,8 +192,8 @@ fn what_tor_refuses_in_a_service_is_refused_with_its_line() {
         "HiddenServiceDir other",
         "HiddenServiceDir site\nHiddenServicePort 80",
     ] {
-        assert_refused(&place, &format!("{SERVICE}{line}\n"), "torrc:3: ");
-        assert_eq!(tor(&place, &["--verify-config"]), None, "tor takes {line:?}");
+        assert_line_refused(&place, line, "torrc:3: ");
+        assert_eq!(tor(&place, "--verify-config"), None, "tor takes {line:?}");
     }
     assert_refused(&place, &format!("HiddenServicePort 80\n{SERVICE}"), "torrc:1: ");
     assert_refused(&place, "SocksPort 9050\n", "there is no HiddenServiceDir");
@@ -228,7 +213,7 @@ fn what_would_mean_something_else_here_is_refused() {
         ("ContactInfo a\rUseBridges 1", "carriage return"),
         ("# a comment\rUseBridges 1", "carriage return"),
     ] {
-        assert_refused(&place, &format!("{SERVICE}{line}\n"), words);
+        assert_line_refused(&place, line, words);
     }
 }
 
@@ -254,12 +239,10 @@ fn services_have_names_of_their_own_and_none_is_an_onion_address() {
 #[test]
 fn check_names_the_import_for_a_torrc_and_for_no_other_file() {
     let place = place();
-    write(&place, "torrc", SERVICE);
-    let said = place.rustbalance(&["check", "--config", "torrc"]);
-    assert!(said.code == 78 && said.err.contains("`rustbalance import torrc torrc`"), "{said:?}");
+    place.write("torrc", SERVICE);
+    place.rustbalance("check --config torrc").fails(78, &["`rustbalance import torrc torrc`"]);
     for text in ["[[service]\n", "HiddenServiceDir = \"site\"\n", "# HiddenServiceDir site\n"] {
         place.configure(text);
-        let said = place.rustbalance(&["check", "--config", "rustbalance.toml"]);
-        assert!(said.code == 78 && !said.err.contains("torrc"), "{said:?}");
+        assert_lacks(&place.run("check").fails(78, &[]), &["torrc"]);
     }
 }

@@ -5,11 +5,12 @@
 //! cannot change the machine.
 
 use std::os::unix::process::ExitStatusExt as _;
-use std::process::{Command, Output};
+use std::process::Command;
 
-use nix::sched::{CloneFlags, unshare};
-use serde_json::Value;
-use support::program::Place;
+use kit::{Answer, Json as _, Place, Program, Value, assert_has};
+use nix::sched::CloneFlags;
+
+use crate::common::{configured, hello, isolate};
 
 /// Keys of a network namespace, each with a value that `apply` changes.
 const KEYS: &[(&str, &str)] = &[
@@ -26,71 +27,44 @@ const KEYS: &[(&str, &str)] = &[
     ("net/ipv4/tcp_tw_reuse", "2"),
 ];
 
-/// Directories that namespaces share with the host.
-const SHARED: &[&str] = &["/proc/sys/fs", "/proc/sys/vm", "/proc/sys/kernel", "/proc/irq", "/sys"];
-
-/// Run a test in a thread with a network and mounts of its own, which end with it. The children of
-/// the thread have them too.
-fn in_a_namespace(test: impl FnOnce(&Place) + Send) {
-    std::thread::scope(|scope| {
-        let thread = scope.spawn(|| {
-            if let Err(refused) = unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS) {
-                return rustbalance_lab::skipped(format!("no namespaces: {refused}"));
-            }
-            mount(&["--make-rprivate", "/"]);
-            for path in SHARED {
-                mount(&["--bind", path, path]);
-                mount(&["-o", "remount,bind,ro", path]);
-            }
-            let place = Place::new();
-            // Its listener's port is to be reserved.
-            place.configure(
-                "state_dir = \"state\"\n[[service]]\n[[service.port]]\nvirtual = 80\nhello = true\n\
-                 [[listen]]\naddress = \"127.0.0.1:20000\"\nvirtual = 80\n",
-            );
-            for (key, value) in KEYS {
-                let text = format!("{value}\n");
-                std::fs::write(format!("/proc/sys/{key}"), text).expect("this namespace has it");
-            }
-            test(&place);
-        });
-        thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-    });
-}
-
-/// mount(8).
-fn mount(arguments: &[&str]) {
-    let status = Command::new("mount").args(arguments).status().expect("mount runs");
-    assert!(status.success(), "mount {arguments:?}: {status}");
-}
-
-/// What the kernel says now.
-fn values() -> Vec<String> {
-    let read = |(key, _): &(&str, &str)| {
-        std::fs::read_to_string(format!("/proc/sys/{key}")).expect("this namespace has it")
-    };
-    KEYS.iter().map(read).collect()
-}
-
-/// `tune`, with its originals in the place.
-fn command(place: &Place, arguments: &[&str]) -> Command {
-    let mut command = place.command(&["tune", "--json"]);
-    command.args(arguments).env("STATE_DIRECTORY", place.path("originals"));
-    if arguments[0] != "rollback" {
-        command.args(["--config", "rustbalance.toml"]);
+/// Gives the test a network and mounts of its own, with the values of [`KEYS`]. Skips it if it may
+/// not have them.
+fn namespace() -> Option<Place> {
+    // The listener's port is to be reserved.
+    let place = isolate(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS)
+        .then(|| configured(hello().listen("127.0.0.1:20000")))?;
+    place.shell(
+        "for shared in /proc/sys/fs /proc/sys/vm /proc/sys/kernel /proc/irq /sys
+         do mount --bind $shared $shared; mount -o remount,bind,ro $shared; done",
+    );
+    for (key, value) in KEYS {
+        kit::write(format!("/proc/sys/{key}"), format!("{value}\n"));
     }
+    Some(place)
+}
+
+/// Returns the kernel's values of [`KEYS`].
+fn values() -> Vec<String> {
+    KEYS.iter().map(|(key, _)| kit::read(format!("/proc/sys/{key}"))).collect()
+}
+
+/// Returns `tune`, with its originals in the place.
+fn command(place: &Place, arguments: &str) -> Command {
+    let config = if arguments == "rollback" { "" } else { "--config rustbalance.toml" };
+    let mut command = place.command(format!("tune --json {arguments} {config}"));
+    command.env("STATE_DIRECTORY", place.path("originals"));
     command
 }
 
-/// Run `tune`; its exit code and its lines.
-fn tune(place: &Place, arguments: &[&str]) -> (Option<i32>, Vec<Value>) {
-    let output: Output = command(place, arguments).output().expect("the binary was built");
-    let lines = serde_json::from_slice(&output.stdout);
-    let said = String::from_utf8_lossy(&output.stderr);
-    (output.status.code(), lines.unwrap_or_else(|error| panic!("{arguments:?}: {error}: {said}")))
+/// Runs `tune`, asserts its exit code, and returns its lines.
+#[track_caller]
+fn tune(place: &Place, arguments: &str, code: i32) -> Vec<Value> {
+    let said = Answer::of(&mut command(place, arguments));
+    assert_eq!(said.code, code, "{arguments}: {said:?}");
+    serde_json::from_str(&said.out).expect("the command prints a list")
 }
 
-/// The lines of a step, by their names.
+/// Returns the names of the lines of a step.
 fn names<'a>(lines: &'a [Value], step: &str) -> Vec<&'a str> {
     let of_step = lines.iter().filter(|line| line["step"] == step);
     of_step.filter_map(|line| line["name"].as_str()).collect()
@@ -99,97 +73,91 @@ fn names<'a>(lines: &'a [Value], step: &str) -> Vec<&'a str> {
 /// Proves that each key gets its value from the kernel's point of view, and its original back.
 #[test]
 fn every_key_of_a_namespace_is_applied_verified_and_put_back() {
-    in_a_namespace(|place| {
-        let before = values();
-        let (code, planned) = tune(place, &["plan"]);
-        assert_eq!((code, values()), (Some(0), before.clone()), "a plan changes nothing");
-        assert_eq!(tune(place, &["verify"]).0, Some(1), "nothing is as wanted");
-        let (code, applied) = tune(place, &["apply"]);
-        assert_eq!(code, Some(0));
-        assert_eq!(names(&applied, "changed"), names(&planned, "change"));
-        assert_eq!(names(&applied, "refused"), Vec::<&str>::new());
-        let after = values();
-        for ((key, _), (before, after)) in KEYS.iter().zip(before.iter().zip(&after)) {
-            assert_ne!(before, after, "{key}");
-            assert!(names(&applied, "changed").contains(&&*key.replace('/', ".")), "{key}");
-        }
-        assert_eq!(after[8].trim(), "9000-9002,20000", "reserved ports are added to");
-        let (code, lines) = tune(place, &["verify"]);
-        assert_eq!((code, names(&lines, "change")), (Some(0), vec![]));
-        std::fs::write("/proc/sys/net/core/somaxconn", "99\n").expect("this namespace has it");
-        let (code, lines) = tune(place, &["verify"]);
-        assert_eq!((code, names(&lines, "change")), (Some(1), vec!["net.core.somaxconn"]));
-        assert_eq!(tune(place, &["apply"]).0, Some(0));
-        assert_eq!(tune(place, &["rollback"]).0, Some(0));
-        assert_eq!(values(), before);
-        assert_eq!(tune(place, &["rollback"]), (Some(0), vec![]));
-    });
+    let Some(place) = &namespace() else { return };
+    let before = values();
+    let planned = tune(place, "plan", 0);
+    assert_eq!(values(), before, "a plan changes nothing");
+    tune(place, "verify", 1);
+    let applied = tune(place, "apply", 0);
+    assert_eq!(names(&applied, "changed"), names(&planned, "change"));
+    assert_eq!(names(&applied, "refused"), Vec::<&str>::new());
+    let after = values();
+    for ((key, _), (before, after)) in KEYS.iter().zip(before.iter().zip(&after)) {
+        assert_ne!(before, after, "{key}");
+        assert!(names(&applied, "changed").contains(&&*key.replace('/', ".")), "{key}");
+    }
+    assert_eq!(after[8].trim(), "9000-9002,20000", "reserved ports are added to");
+    assert_eq!(names(&tune(place, "verify", 0), "change"), [""; 0]);
+    kit::write("/proc/sys/net/core/somaxconn", "99\n");
+    assert_eq!(names(&tune(place, "verify", 1), "change"), ["net.core.somaxconn"]);
+    tune(place, "apply", 0);
+    tune(place, "rollback", 0);
+    assert_eq!(values(), before);
+    assert!(tune(place, "rollback", 0).is_empty());
 }
 
 /// Proves that a kill before any write, to disk or to the kernel, in `apply` or in `rollback`,
 /// leaves what the next `rollback` restores completely.
 #[test]
 fn a_kill_at_any_write_leaves_what_rollback_restores() {
-    in_a_namespace(|place| {
-        let before = values();
-        for killed in ["apply", "rollback"] {
-            let mut number = 0;
-            loop {
-                number += 1;
-                if killed == "rollback" {
-                    assert_eq!(tune(place, &["apply"]).0, Some(0));
-                }
-                let mut command = command(place, &[killed]);
-                command.env("RUSTBALANCE_FAULT", format!("tune-killed:{number}"));
-                let status = command.output().expect("the binary was built").status;
-                let (code, _) = tune(place, &["rollback"]);
-                assert_eq!((code, values()), (Some(0), before.clone()), "{killed}, write {number}");
-                if status.success() {
-                    break;
-                }
-                assert_eq!(status.signal(), Some(9), "{killed}, write {number}: {status}");
+    let Some(place) = &namespace() else { return };
+    let before = values();
+    for killed in ["apply", "rollback"] {
+        let mut number = 0;
+        loop {
+            number += 1;
+            if killed == "rollback" {
+                tune(place, "apply", 0);
             }
-            assert!(number > KEYS.len(), "{killed}: it was killed {number} times only");
+            let mut command = command(place, killed);
+            command.env("RUSTBALANCE_FAULT", format!("tune-killed:{number}"));
+            let status = Program::start(&mut command).wait(90);
+            tune(place, "rollback", 0);
+            assert_eq!(values(), before, "{killed}, write {number}");
+            if status.success() {
+                break;
+            }
+            assert_eq!(status.signal(), Some(9), "{killed}, write {number}: {status}");
         }
-    });
+        assert!(number > KEYS.len(), "{killed}: it was killed {number} times only");
+    }
+}
+
+/// Returns the table of a profile for one setting.
+fn setting(name: &str, value: &str, unit: &str) -> String {
+    format!(
+        "[[setting]]\nname = '{name}'\nvalue = {value}\nunit = '{unit}'\ndirection = 'set'\n\
+         why = ''\ndanger = ''\nsource = ''\nsince = '2.6'\n"
+    )
 }
 
 /// Proves that nothing is written that a namespace shares with its host, by our own decision: the
 /// read-only mount of this test would say something else.
 #[test]
 fn what_is_the_hosts_is_refused_in_a_namespace() {
-    in_a_namespace(|place| {
-        std::fs::create_dir(place.path("profile")).expect("the directory is writable");
-        let setting = |name: &str, value: &str| {
-            format!(
-                "[[setting]]\nname = \"{name}\"\nvalue = {value}\nunit = \"{}\"\n\
-                 direction = \"set\"\nwhy = \"\"\ndanger = \"\"\nsource = \"\"\nsince = \"2.6\"\n",
-                if value.starts_with('"') { "word" } else { "files" }
-            )
-        };
-        let shared = ["fs.nr_open", "vm.swappiness", "kernel.pid_max"];
-        let mut text: String = shared.iter().map(|name| setting(name, "1048577")).collect();
-        text.push_str(&setting("net.ipv4.tcp_congestion_control", "\"nosuch\""));
-        std::fs::write(place.path("profile/mine.toml"), text).expect("the directory is writable");
-        let (code, lines) = tune(place, &["apply", "--profile", "profile"]);
-        assert_eq!((code, names(&lines, "skipped")), (Some(0), shared.to_vec()));
-        for line in lines.iter().filter(|line| line["step"] == "skipped") {
-            let note = line["note"].as_str().unwrap_or_default();
-            assert!(note.contains("the whole machine's"), "{line}");
-        }
-        // And what the kernel refuses is told, and is no drift.
-        assert_eq!(names(&lines, "refused"), ["net.ipv4.tcp_congestion_control"]);
-        assert_eq!(tune(place, &["verify", "--profile", "profile"]).0, Some(0));
-    });
+    let Some(place) = &namespace() else { return };
+    let shared = ["fs.nr_open", "vm.swappiness", "kernel.pid_max"];
+    let unknown = setting("net.ipv4.tcp_congestion_control", "'nosuch'", "word");
+    place.write(
+        "profile/mine.toml",
+        shared.map(|name| setting(name, "1048577", "files")).concat() + &unknown,
+    );
+    let lines = tune(place, "apply --profile profile", 0);
+    assert_eq!(names(&lines, "skipped"), shared);
+    for line in lines.iter().filter(|line| line["step"] == "skipped") {
+        assert_has(line["note"].text(), &["the whole machine's"]);
+    }
+    // And what the kernel refuses is told, and is no drift.
+    assert_eq!(names(&lines, "refused"), ["net.ipv4.tcp_congestion_control"]);
+    tune(place, "verify --profile profile", 0);
 }
 
 /// Proves that a wrong profile is refused before anything is written, as a wrong configuration is.
 #[test]
 fn a_wrong_profile_ends_with_78_and_names_the_line() {
     let place = Place::new();
-    std::fs::write(place.path("mine.toml"), "[[setting]]\nnmae = \"a.b\"\n")
-        .expect("it is writable");
-    let answer = place.rustbalance(&["tune", "apply", "--profile", ".", "--root", "."]);
+    place.write("mine.toml", "[[setting]]\nnmae = 'a.b'\n");
+    let answer = place.rustbalance("tune apply --profile . --root .");
     assert_eq!((answer.code, &*answer.out), (78, ""));
     assert!(answer.err.starts_with("./mine.toml:2: unknown field `nmae`"), "{}", answer.err);
 }

@@ -19,15 +19,14 @@ mod process;
 
 use std::path::Path;
 
+use kit::{Config, NO_NETWORK, Place, repository};
 use rustbalance_admin::metrics;
-use rustbalance_lab::repository;
 use rustbalance_status::hsdirs::{PublishedStatus, VerifiedStatus};
 use rustbalance_status::{EventStatus, FullStatus};
-use rustbalance_types::whole_file;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use support::program::{Answer, NO_NETWORK, Place, without_connections};
+use support::seccomp::without_connections;
 
 /// The address that the lists name.
 const ONION: &str = "pg6mmjiyjmcrsslvykfwnntlaru7p5svn6y2ymmju6nubxndf4pscryd.onion";
@@ -47,53 +46,43 @@ fn holds(kind: &str, problem: impl Fn(&str) -> Option<String>) {
     assert!(broken.is_empty(), "restore what was released:\n{}", broken.join("\n"));
 }
 
-/// JSON of a list.
 fn parsed(text: &str) -> Value {
     serde_json::from_str(text).unwrap_or_else(|error| panic!("{text}: {error}"))
 }
 
-/// The first word of a line, and the rest.
+/// Returns the first word of a line, and the rest.
 fn first_word(line: &str) -> (&str, &str) {
     line.split_once(' ').unwrap_or((line, ""))
 }
 
-/// Run the binary with the words of a line.
-fn run(place: &Place, arguments: &str) -> Answer {
-    place.rustbalance(&arguments.split_whitespace().collect::<Vec<_>>())
-}
-
-/// A place with the files that the lists name.
+/// Returns a place with the files that the list names.
 fn place() -> Place {
     let place = Place::new();
-    for command in ["key new main.key", "key derive main.key main.periods --periods 3"] {
-        let made = run(&place, command);
-        assert_eq!(made.code, 0, "{}", made.err);
-    }
+    place.new_key("main.key");
+    place.rustbalance("key derive main.key main.periods --periods 3").ok();
     let client_key = format!("{}:descriptor:x25519:{}\n", &ONION[..56], "A".repeat(52));
-    for (name, text) in [("torrc", ""), ("client.auth_private", &client_key)] {
-        whole_file::replace(&place.path(name), text.as_bytes()).expect("the directory is writable");
-    }
+    place.write_private("client.auth_private", client_key);
+    place.write_private("torrc", "");
     place
 }
 
-/// Write a configuration of a list, for a machine without a network.
+/// Writes a configuration of the list, for a machine without a network.
 fn configure(place: &Place, mut config: Value) {
     let no_network: Value = toml::from_str(NO_NETWORK).expect("it is TOML");
     config["arti"]["tor_network"] = no_network["arti"]["tor_network"].clone();
     let table: toml::Table = serde_json::from_value(config).expect("it has no null");
-    place.configure(&table.to_string());
+    place.configure(table);
 }
 
-/// Why `check` refuses a configuration, if it does.
+/// Returns why `check` refuses a configuration, if it does.
 fn refusal(place: &Place, config: Value) -> Option<String> {
     configure(place, config);
-    let mut check = place.command(&["check", "--config", "rustbalance.toml"]);
-    let checked = without_connections(|| check.output()).expect("the binary was built");
-    (!checked.status.success()).then(|| String::from_utf8_lossy(&checked.stderr).into_owned())
+    let checked = without_connections(|| place.run("check"));
+    (checked.code != 0).then_some(checked.err)
 }
 
-/// The value at a path with dots, which is made where it is missing. `name[]` is the first element
-/// of a list, and a path that goes on below a list means its first element as well.
+/// Returns the value at a path with dots, which is made where it is missing. `name[]` is the first
+/// element of a list, and a path that goes on below a list means its first element as well.
 fn at<'value>(mut value: &'value mut Value, path: &str) -> &'value mut Value {
     for step in path.split('.') {
         if value.is_array() {
@@ -110,7 +99,7 @@ fn at<'value>(mut value: &'value mut Value, path: &str) -> &'value mut Value {
     value
 }
 
-/// The release's documents with every field, each with the first of its values.
+/// Returns the release's documents with every field, each with the first of its values.
 fn documents() -> Value {
     let mut documents = Value::Null;
     for (path, value) in lines("field").into_iter().rev().map(first_word) {
@@ -119,18 +108,18 @@ fn documents() -> Value {
     documents
 }
 
-/// A document as today's type reads and writes it.
+/// Returns a document as today's type reads and writes it.
 fn rewritten<T: DeserializeOwned + Serialize>(document: &Value) -> serde_json::Result<Value> {
     serde_json::to_value(T::deserialize(document)?)
 }
 
-/// All Rust below a folder, without the files of tests.
+/// Returns all Rust below a folder, without the files of tests.
 fn source(folder: &Path) -> String {
     let text = |path: std::path::PathBuf| match path.file_stem() {
         Some(name) if name == "tests" => String::new(),
         _ if path.is_dir() => source(&path),
         _ if path.extension().is_none_or(|ending| ending != "rs") => String::new(),
-        _ => std::fs::read_to_string(&path).expect("it is a text"),
+        _ => kit::read(&path),
     };
     let files = std::fs::read_dir(folder).expect("it is a folder");
     files.map(|file| text(file.expect("it can be read").path())).collect()
@@ -139,29 +128,27 @@ fn source(folder: &Path) -> String {
 #[test]
 fn commands_and_flags_are_taken() {
     let place = Place::new();
-    let problem = |line: &str| {
+    holds("command", |line| {
         // Nothing is carried out. The binary reads up to `--help`; its parser reads to the end.
         let words: Vec<&str> = line.split(' ').collect();
-        let helped = place.command(&words).arg("--help").output().expect("the binary was built");
-        if !helped.status.success() {
-            return Some(String::from_utf8_lossy(&helped.stderr).into_owned());
+        let helped = place.rustbalance(format!("{line} --help"));
+        if helped.code != 0 {
+            return Some(helped.err);
         }
         let is_help = words.iter().any(|word| ["-h", "--help", "-V", "--version"].contains(word));
         let parser = rustbalance_cli::command();
         let matches = parser.try_get_matches_from(["rustbalance"].iter().chain(&words));
         matches.err().filter(|_| !is_help).map(|error| error.to_string())
-    };
-    holds("command", problem);
+    });
 }
 
 #[test]
 fn environment_variables_are_named() {
     let source = ["src", "crates"].map(|folder| source(&repository().join(folder)));
-    let problem = |name: &str| {
+    holds("variable", |name| {
         let is_named = source.iter().any(|text| text.contains(&format!("\"{name}\"")));
         (!is_named).then(|| "no code names it".to_owned())
-    };
-    holds("variable", problem);
+    });
 }
 
 #[test]
@@ -185,29 +172,23 @@ fn configuration_keys_take_their_values() {
 #[test]
 fn a_key_of_arti_without_effect_gets_a_warning() {
     let place = Place::new();
-    let arti = json!({ "path_rules": { "long_lived_ports": [22] },
-        "override_net_params": { "circwindow": 500, "unknown_to_arti": 1 } });
-    let service = json!({ "port": [{ "virtual": 80, "hello": true }] });
-    configure(&place, json!({ "state_dir": "state", "service": [service], "arti": arti }));
-    let checked = run(&place, "check --config rustbalance.toml");
-    assert_eq!(checked.code, 0, "{}", checked.err);
-    let is_warned =
-        |key| checked.err.lines().any(|line| line.contains(key) && line.contains("warning"));
+    let arti = "[arti]\npath_rules.long_lived_ports = [22]\n\
+                override_net_params = { circwindow = 500, unknown_to_arti = 1 }";
+    place.configure(Config::new().with(arti));
+    let said = place.run("check").warns(&[]);
+    let is_warned = |key| said.lines().any(|line| line.contains(key) && line.contains("warning"));
     let warned = ["long_lived_ports", "unknown_to_arti", "circwindow"].map(is_warned);
-    assert_eq!(warned, [true, true, false], "{}", checked.err);
+    assert_eq!(warned, [true, true, false], "{said}");
 }
 
 #[test]
 fn an_onion_backend_is_refused_where_arti_forbids_onion_addresses() {
     let place = Place::new();
-    let with = |backend: &str| {
-        let service = json!({ "port": [{ "virtual": 80, "backends": [backend] }] });
-        let arti = json!({ "address_filter": { "allow_onion_addrs": false } });
-        refusal(&place, json!({ "state_dir": "state", "service": [service], "arti": arti }))
-    };
-    assert_eq!(with("127.0.0.1:2"), None);
-    let refused = with(&format!("{ONION}:80"));
-    assert!(refused.expect("it is refused").contains("allow_onion_addrs: the key is false"));
+    let config = Config::new().with("arti.address_filter.allow_onion_addrs = false");
+    place.configure(config.clone().backends(["unix:app.sock"]));
+    place.run("check").ok();
+    place.configure(config.backends([format!("{ONION}:80")]));
+    place.run("check").fails(78, &["allow_onion_addrs: the key is false"]);
 }
 
 #[test]

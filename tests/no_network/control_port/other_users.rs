@@ -1,16 +1,14 @@
 //! Controllers of another user, and in another network: `group` and `listen_beyond_loopback`.
 
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
-use nix::sched::{CloneFlags, unshare};
-use rustbalance_lab::skipped;
-use support::controller::{Controller, cookie_login};
-use support::program::Place;
-use support::running::Process;
+use kit::{Answer, Place, Process, assert_has, lacks_root};
+use nix::sched::CloneFlags;
 
-use super::{COOKIE, configure, configure_at};
+use super::{COOKIE, address, config, with_cookie};
+use crate::common::{CHECK, RUN, configured, isolate, under};
 
 const GROUP: u32 = 4711;
 
@@ -28,94 +26,67 @@ port.sendall(f'AUTHENTICATE {cookie}\\n{sys.argv[1]}\\nQUIT\\n'.encode())
 print(port.makefile().read())
 ";
 
-/// What another user with this group gets for a command.
+/// Returns all output of a command that another user with this group sends.
 fn ask_as_other_user(place: &Place, group: u32, command: &str) -> String {
     let mut python = Command::new("/usr/bin/python3");
-    python.args(["-I", "-c", CONTROLLER, command]).current_dir(place.path(""));
-    let output = python.uid(4712).gid(group).output().expect("scripts/setup installs Python");
-    String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
+    place.enter(&mut python).args(["-I", "-c", CONTROLLER, command]);
+    let said = Answer::of(python.uid(4712).gid(group));
+    said.out + &said.err
 }
 
 #[test]
 fn a_member_of_the_group_adds_services_and_only_our_own_user_names_a_socket() {
-    if !nix::unistd::geteuid().is_root() {
-        return skipped("only root can be another user");
+    if lacks_root("another user") {
+        return;
     }
-    let place = Place::new();
-    let open = std::fs::Permissions::from_mode(0o711);
-    std::fs::set_permissions(place.path(""), open).expect("the place is ours");
-    let address = configure(&place, &format!("{COOKIE}group = {GROUP}"));
+    let place = configured(config(&format!("{COOKIE}group = {GROUP}")));
+    place.set_mode("", 0o711);
     let _process = Process::start(&place);
-    let mut ours = Controller::connect(&address);
-    assert!(ours.ask("PROTOCOLINFO").contains("COOKIEFILE"));
-    assert_eq!(ours.ask(&cookie_login(&place.path("cookie"))), "250 OK\r\n");
+    let mut ours = with_cookie(&address(&place), &place);
     assert!(ours.ask(TO_SOCKET).starts_with("250-ServiceID="));
     assert_eq!(ours.ask("SIGNAL RELOAD"), "250 OK\r\n");
     for (name, mode) in [("control", 0o660), ("cookie", 0o640)] {
-        let file = place.path(name).metadata().expect("the file is made");
-        assert_eq!((file.gid(), file.mode() & 0o777), (GROUP, mode), "{name}");
+        assert_eq!((place.metadata(name).gid(), place.mode(name)), (GROUP, mode), "{name}");
     }
     for (group, command, words) in [
         (GROUP, "ADD_ONION NEW:BEST Port=80", "250-ServiceID="),
         (GROUP, TO_SOCKET, REFUSAL),
         (GROUP + 2, "GETINFO version", "PermissionError"),
     ] {
-        let said = ask_as_other_user(&place, group, command);
-        assert!(said.contains(words), "{command}: {said}");
+        assert_has(&ask_as_other_user(&place, group, command), &[words]);
     }
 }
 
 #[test]
 fn check_and_run_refuse_a_group_that_the_process_cannot_give_a_file_to() {
-    if !nix::unistd::geteuid().is_root() {
-        return skipped("only root can choose the groups of a process");
+    if lacks_root("choosing a process's groups") {
+        return;
     }
-    let place = Place::new();
-    configure(&place, &format!("{COOKIE}group = {GROUP}"));
+    let place = configured(config(&format!("{COOKIE}group = {GROUP}")));
     // Without this capability root has only its own groups, as any user.
-    let run = |groups: &str, name: &str| {
-        let mut command = Command::new("setpriv");
-        command.args([
-            "--bounding-set=-chown",
-            "--inh-caps=-chown",
-            groups,
-            support::binary(),
-            name,
-        ]);
-        command.args(["--config", "rustbalance.toml"]).current_dir(place.path(""));
-        command
-    };
+    let setpriv = "setpriv --bounding-set=-chown --inh-caps=-chown";
     // A unit may give the group to the service alone, so `check` only warns.
-    for (name, expected) in [("check", 0), ("run", 78)] {
-        let mut process = Process::begin(&place, &mut run("--clear-groups", name));
-        let code = process.end().code();
-        let said = process.read("err");
-        assert!(
-            code == Some(expected) && said.contains("add RustBalance's user to the group"),
-            "{said}"
-        );
+    for (command, code) in [(CHECK, 0), (RUN, 78)] {
+        let said = Answer::of(&mut under(&place, format!("{setpriv} --clear-groups"), command));
+        said.fails(code, &["add RustBalance's user to the group"]);
     }
-    let mut process = Process::spawn(&place, run(&format!("--groups={GROUP}"), "run"));
-    let cookie = process.wait_for("a cookie", |_| place.path("cookie").metadata().ok());
-    assert_eq!(cookie.gid(), GROUP);
+    let process =
+        Process::spawn(&place, &mut under(&place, format!("{setpriv} --groups={GROUP}"), RUN));
+    process.wait_until("a cookie", 90, || place.has("cookie"));
+    assert_eq!(place.metadata("cookie").gid(), GROUP);
 }
 
 #[test]
 fn a_listener_beyond_loopback_is_warned_of_and_takes_no_socket_as_a_target() {
-    // This thread and its children get a network of their own.
-    if let Err(error) = unshare(CloneFlags::CLONE_NEWNET) {
-        return skipped(format!("no namespaces: {error}"));
+    if !isolate(CloneFlags::CLONE_NEWNET) {
+        return;
     }
-    let script = "ip link set lo up; ip address add 192.0.2.1/32 dev lo";
-    assert!(Command::new("sh").args(["-ec", script]).status().expect("a shell").success());
-    let place = Place::new();
-    configure_at(&place, "0.0.0.0:9051", &format!("{COOKIE}listen_beyond_loopback = true"));
-    let checked = place.rustbalance(&["check", "--config", "rustbalance.toml"]);
-    assert!(checked.code == 0 && checked.err.contains("keys unencrypted"), "{checked:?}");
+    let config = config(&format!("{COOKIE}listen_beyond_loopback = true"));
+    let place = configured(config.set("control.listen", "0.0.0.0:9051"));
+    place.shell("ip address add 192.0.2.1/32 dev lo");
+    place.run("check").warns(&["keys unencrypted"]);
     let _process = Process::start(&place);
-    let mut controller = Controller::connect("192.0.2.1:9051");
-    assert!(controller.ask("PROTOCOLINFO").contains("COOKIEFILE"));
-    assert_eq!(controller.ask(&cookie_login(&place.path("cookie"))), "250 OK\r\n");
+    let mut controller = with_cookie("192.0.2.1:9051", &place);
     controller.add("NEW:BEST Port=80");
     assert!(controller.ask(TO_SOCKET).starts_with(REFUSAL));
 }

@@ -1,122 +1,100 @@
 //! Three nodes with the master key. The disk of `b` fails while a command is given.
 
-use serde_json::Value;
-use support::running::Process;
+use kit::{Json as _, Value, assert_has, free_address};
 
-use super::{DiskFault, PASSPHRASE, PRIVATE, Server, fails, succeeds, wait};
+use super::{DiskFault, PASSPHRASE, PRIVATE, Server, fails};
+use crate::common::hello;
 
-fn servers() -> [Server; 3] {
-    ["a", "b", "c"].map(|name| {
-        let key = if name == "a" { "" } else { "key = \"cluster\"" };
-        Server::new(&format!(
-            "{key}\n{PRIVATE}\n[cluster]\nenabled = true\nname = \"{name}\"\nlisten = \"{}\"",
-            support::free_address()
-        ))
-    })
-}
-
-/// Seals the first node's key, and admits the other nodes.
-fn start(servers: &[Server; 3]) -> [Process<'_>; 3] {
-    let processes = servers.each_ref().map(Server::start);
-    succeeds(servers[0].vault("seal", PASSPHRASE));
-    succeeds(servers[0].run("cluster init"));
-    servers[1..].iter().for_each(|server| admit(&servers[0], server));
+/// Starts the nodes, seals the first one's key, and admits the others.
+fn start() -> [Server; 3] {
+    let servers = ["a", "b", "c"].map(|name| {
+        let config =
+            hello().service(PRIVATE).service(if name == "a" { "" } else { "key = 'cluster'" });
+        let config = config.with("cluster.enabled = true").set("cluster.name", name);
+        Server::start(config.set("cluster.listen", free_address()))
+    });
+    servers[0].vault("seal", PASSPHRASE).ok();
+    servers[0].ask("cluster init");
+    servers[1..].iter().for_each(|new| new.expect(servers[0].try_admit(new, "--grant master")));
     servers.iter().for_each(|server| wait_for_members(server, "key_on_disk", ["sealed"; 3]));
-    processes
-}
-
-fn identity(server: &Server) -> String {
-    succeeds(server.run("cluster identity")).trim().to_owned()
-}
-
-fn admit(member: &Server, new: &Server) {
-    let ticket = member.run(&format!("cluster ticket --grant master --for {}", identity(new)));
-    succeeds(new.run(&format!("cluster join {}", succeeds(ticket))));
+    servers
 }
 
 /// Waits until a field of the members has these values, in the order of the members' names.
 #[track_caller]
 fn wait_for_members<const N: usize>(server: &Server, field: &str, values: [impl Into<Value>; N]) {
     let values = values.map(Into::into);
-    wait(server, || {
-        let status: Value =
-            serde_json::from_str(&server.run("cluster status --json").out).expect("it is JSON");
-        let mut members = status["members"].as_array().expect("it is a node").clone();
+    server.wait_for(&format!("{field} is {values:?}"), 90, |status| {
+        let mut members = status["cluster"]["members"].list().to_vec();
         members.sort_by_key(|member| member["node"].to_string());
         members.iter().map(|member| &member[field]).eq(&values)
     });
 }
 
 fn has_stored_member(server: &Server, identity: &str) -> bool {
-    let stored = server.read("cluster.json").expect("it is a node");
-    let mut stored: Value = serde_json::from_slice(&stored).expect("the file is JSON");
+    let mut stored = server.expect(server.place.read("state/cluster.json").parse::<Value>());
     stored["evictions"].take();
     stored.to_string().contains(identity)
 }
 
 fn members_and_clients(fault: DiskFault) {
-    let servers = servers();
-    let [a, b, c] = &servers;
-    let [_process_a, _process_b, process_c] = start(&servers);
-    let clients = |server: &Server| succeeds(server.run("client list"));
-    succeeds(a.run("client add alice"));
-    wait(b, || clients(b).contains("alice"));
-    let evicted = identity(c);
+    let [a, b, mut c] = start();
+    a.ask("client add alice");
+    b.wait_until("the client arrives", 90, || b.has_alice());
+    let evicted = c.ask("cluster identity");
     b.with_fault(fault, || {
         fails(a.run("client remove alice"), "NOT STORED on b;");
-        assert!(!clients(b).contains("alice"));
-        drop(process_c);
+        assert!(!b.has_alice());
+        c.kill();
         fails(a.run("cluster evict c"), "NOT STORED on b;");
-        assert!(has_stored_member(b, &evicted) && !has_stored_member(a, &evicted));
-        assert!(a.run("cluster status").out.contains("sealed, NOT STORED"));
+        assert!(has_stored_member(&b, &evicted) && !has_stored_member(&a, &evicted));
+        assert_has(&a.run("cluster status").out, &["sealed, NOT STORED"]);
         // The vault of `b` no longer counts the evicted node, although its file does.
         let locked = b.run("vault lock --cluster");
-        assert_eq!(locked.out.lines().map(|line| &line[..2]).collect::<Vec<_>>(), ["a:", "b:"]);
+        assert_eq!(Vec::from_iter(locked.out.lines().map(|line| &line[..2])), ["a:", "b:"]);
     });
-    wait_for_members(a, "unstored", [false; 2]);
-    assert!(!has_stored_member(b, &evicted) && b.read("clients/alice.auth").is_none());
+    wait_for_members(&a, "unstored", [false; 2]);
+    assert!(!has_stored_member(&b, &evicted) && b.stored("clients/alice.auth").is_none());
 
-    succeeds(a.vault("unlock", PASSPHRASE));
-    let _process_c = c.start();
-    wait(c, || c.read("cluster.json").is_none());
+    a.vault("unlock", PASSPHRASE).ok();
+    c.restart();
+    c.wait_until("it hears of its eviction", 90, || c.stored("cluster.json").is_none());
     assert_eq!(c.keys()["state"], "locked");
-    admit(a, c);
-    wait_for_members(c, "key_on_disk", ["sealed"; 3]);
+    c.expect(a.try_admit(&c, "--grant master"));
+    wait_for_members(&c, "key_on_disk", ["sealed"; 3]);
     b.with_fault(fault, || {
         fails(c.run("cluster leave"), "NOT STORED on b;");
-        assert_eq!(c.read("cluster.json"), None);
+        assert_eq!(c.stored("cluster.json"), None);
         fails(b.run("cluster leave"), "NOT STORED on b;");
-        assert!(b.run("cluster status").out.contains("in no cluster"));
+        assert_has(&b.run("cluster status").out, &["in no cluster"]);
     });
-    wait(b, || b.read("cluster.json").is_none());
-    succeeds(a.run("cluster leave"));
-    assert_eq!(a.read("cluster.json"), None);
+    b.wait_until("its leave is stored", 90, || b.stored("cluster.json").is_none());
+    a.ask("cluster leave");
+    assert_eq!(a.stored("cluster.json"), None);
 }
 
 fn locks_and_wipes(fault: DiskFault) {
-    let servers = servers();
-    let [a, b, _] = &servers;
-    let [_process_a, process_b, _process_c] = start(&servers);
+    let [a, mut b, _c] = start();
     b.with_fault(fault, || {
         fails(b.run("vault lock"), "NOT STORED on this machine");
         assert_eq!(b.keys()["state"], "locked");
     });
-    wait_for_members(b, "unstored", [false; 3]);
-    drop(process_b);
-    let _process_b = b.start();
-    wait(b, || b.keys()["reason"].to_string().contains("a command has locked"));
+    wait_for_members(&b, "unstored", [false; 3]);
+    b.restart();
+    let is_locked = || b.keys()["reason"].to_string().contains("a command has locked");
+    b.wait_until("the lock holds", 90, is_locked);
     fails(a.vault("unlock", "wrong horse"), "passphrase");
-    succeeds(a.run("vault unlock"));
-    wait(b, || b.keys()["state"] == "open");
+    a.ask("vault unlock");
+    b.wait_until("the lock is lifted", 90, || b.keys()["state"] == "open");
 
     b.with_fault(fault, || {
         fails(a.run("vault lock --cluster"), "c: locked b: locked, but NOT STORED");
         assert_eq!(b.keys()["state"], "locked");
         fails(a.run("vault wipe --yes --cluster"), "c: wiped b: locked, but NOT STORED");
-        assert_eq!(b.read("main.key").is_some(), fault == DiskFault::ReadOnly);
+        assert_eq!(b.stored("main.key").is_some(), fault == DiskFault::ReadOnly);
     });
-    wait_for_members(a, "key_on_disk", ["none"; 3]);
-    succeeds(a.run("vault wipe --yes --cluster"));
+    wait_for_members(&a, "key_on_disk", ["none"; 3]);
+    a.ask("vault wipe --yes --cluster");
 }
 
 #[test]

@@ -1,75 +1,61 @@
 //! A start on a disk without a free block, or without a free inode.
 
-use nix::sys::signal::Signal;
-use support::disk::SmallDisk;
+use kit::{Json as _, Place, Process, Program, SmallDisk, assert_has, assert_lacks};
 
-use super::refusals::{shell, used_place};
-use super::{Place, Process, RUN, configure};
+use super::refusals::used_place;
+use crate::common::{RUN, hello, service, stop};
 
-/// A place in which the service has run, with its state directory on `disk`.
-fn place_on(disk: &SmallDisk) -> Place {
-    let place = used_place();
+/// Returns a place in which the service has run, and the disk that has its state directory.
+fn place_on_disk() -> (Place, SmallDisk) {
+    let (place, disk) = (used_place(), SmallDisk::mount(4));
     let path = disk.path().display();
-    shell(&place, &format!("cp -a state/. {path}; rm -r state; ln -s {path} state"));
-    place
+    place.shell(&format!("cp -a state/. {path}; rm -r state; ln -s {path} state"));
+    (place, disk)
 }
 
 #[test]
 fn a_full_disk_stops_no_start_and_is_named() {
-    let disk = SmallDisk::mount(4);
-    let place = place_on(&disk);
-    let says = |command: &str| place.rustbalance(&[command, "--config", "rustbalance.toml"]);
-    let disk_status = || {
-        let status = rustbalance_admin::client::status(&place.path("state/admin.sock"));
-        status.expect("it answers").disk.expect("the disk can be measured")
-    };
+    let (place, disk) = place_on_disk();
     for script in [":", "rm -r state/arti/cache; : > state/format"] {
-        shell(&place, script);
-        let filling = disk.fill();
-        let check = says("check");
-        assert!(check.code == 0 && check.err.contains("state: the disk is full"), "{check:?}");
-        let doctor = says("doctor").out;
+        place.shell(script);
+        disk.fill();
+        place.run("check").warns(&["state: the disk is full"]);
+        let doctor = place.run("doctor").out;
         let is_warning = |line: &str| line.starts_with("warn") && line.contains("disk is full");
         assert!(doctor.lines().any(is_warning), "{doctor}");
 
-        let mut process = Process::start(&place);
-        process.wait_for("it warns", |process| {
-            process.read("err").contains("the disk is full").then_some(())
-        });
-        let full = disk_status();
-        assert!(full.full && full.free_bytes.is_some() && full.path.ends_with("/state"));
-        assert!(says("status").out.contains("/state is full; make room"));
-        std::fs::remove_file(filling).expect("it is there");
-        assert!(!disk_status().full && !says("status").out.contains("is full"));
-        process.signal(Signal::SIGTERM);
-        assert_eq!(process.end().code(), Some(0), "{}", process.read("err"));
+        let process = Process::start(&place);
+        process.wait_for_log("the disk is full", 90);
+        let full = process.status()["disk"].take();
+        assert!(full["full"] == true && full["free_bytes"].is_u64(), "{full}");
+        assert!(full["path"].text().ends_with("/state"), "{full}");
+        assert_has(&process.ask("status"), &["/state is full; make room"]);
+        place.remove("state/filling");
+        assert_eq!(process.status()["disk"]["full"], false);
+        assert_lacks(&process.ask("status"), &["is full"]);
+        stop(&process);
     }
 }
 
 #[test]
 fn a_new_key_waits_for_room() {
-    let disk = SmallDisk::mount(4);
-    let place = place_on(&disk);
-    let second = "[[service]]\nname = \"new\"\n[[service.port]]\nvirtual = 80\nhello = true";
-    configure(&place, "hello = true", second);
-    let filling = disk.fill();
-    let run = place.rustbalance(&RUN);
-    assert!(run.code == 1 && run.err.contains("new.key cannot be made; make room"), "{run:?}");
-    std::fs::remove_file(filling).expect("it is there");
-    drop(Process::start(&place));
+    let (place, disk) = place_on_disk();
+    place.configure(hello().with(service("new", "")));
+    disk.fill();
+    place.run("run").fails(1, &["new.key cannot be made; make room"]);
+    place.remove("state/filling");
+    Process::start(&place);
 }
 
 #[test]
 fn without_an_inode_the_admin_socket_comes_when_there_is_one() {
-    let disk = SmallDisk::mount(4);
-    let place = place_on(&disk);
-    let script = "mount -o remount,nr_inodes=64 state/; mkdir state/filling; n=0
-        while touch state/filling/$n; do n=$((n + 1)); done";
-    shell(&place, script);
-    let mut process = Process::begin(&place, &mut place.command(&RUN));
-    process.wait_for("it says what it lacks", |process| {
-        process.read("err").contains("admin.sock: No space left on device").then_some(())
-    });
-    shell(&place, "rm -r state/filling");
-    process.wait_for("it answers", |process| process.status());
+    let (place, _disk) = place_on_disk();
+    place.shell(
+        "mount -o remount,nr_inodes=64 state/; mkdir state/filling; n=0
+         while touch state/filling/$n; do n=$((n + 1)); done",
+    );
+    let process = Process::of(Program::start(&mut place.command(RUN)), &place);
+    process.wait_for_log("admin.sock: No space left on device", 90);
+    place.remove("state/filling");
+    drop(process.answering());
 }

@@ -4,7 +4,7 @@
 
 use std::process::Command;
 
-use super::{Place, answer};
+use kit::{Answer, Place, repository};
 
 /// In place of the crate `cli`. It looks up what arti and a backend's name make glibc look up,
 /// is its own nameserver, and prints what it has found and whether a module was loaded.
@@ -41,25 +41,22 @@ pub fn main() -> std::process::ExitCode {
 }
 "#;
 
-/// Link `src/main.rs` statically, as `static` in the place.
+/// Links `src/main.rs` statically, as `static` in the place.
 fn link(place: &Place) {
-    std::fs::write(place.path("rustbalance_cli.rs"), LOOK_UPS).expect("the place is ours");
+    place.write("rustbalance_cli.rs", LOOK_UPS);
     let script = r#"rustc --edition 2024 --crate-type rlib --out-dir "$0" "$0/rustbalance_cli.rs"
         rustc --edition 2024 -C target-feature=+crt-static -o "$0/static" src/main.rs \
             --extern rustbalance_cli="$0/librustbalance_cli.rlib""#;
     let mut command = Command::new("sh");
-    command.current_dir(env!("CARGO_MANIFEST_DIR")).args(["-ec", script]).arg(place.path(""));
-    let said = answer(&mut command);
-    assert_eq!(said.code, 0, "{}", said.err);
+    Answer::of(command.current_dir(repository()).args(["-ec", script]).arg(place.path(""))).ok();
 }
 
 #[test]
 fn a_static_binary_loads_no_module_and_asks_dns_only_where_the_machine_does() {
     let place = Place::new();
     link(&place);
-    let write = |name, text: &str| std::fs::write(place.path(name), text).expect("it is ours");
-    write("hosts", "127.0.0.1 web\n");
-    write("resolv.conf", "nameserver 127.0.0.1\n");
+    place.write("hosts", "127.0.0.1 web\n");
+    place.write("resolv.conf", "nameserver 127.0.0.1\n");
     let script = "ip link set lo up
         for file in nsswitch.conf hosts resolv.conf; do mount --bind $file /etc/$file; done
         exec ./static";
@@ -75,11 +72,14 @@ fn a_static_binary_loads_no_module_and_asks_dns_only_where_the_machine_does() {
         ("hosts: files [nonsense", false),
     ] {
         // `compat` is a module that glibc itself brings.
-        write("nsswitch.conf", &format!("passwd: compat systemd\ngroup: files systemd\n{hosts}\n"));
+        place.write(
+            "nsswitch.conf",
+            format!("passwd: compat systemd\ngroup: files systemd\n{hosts}\n"),
+        );
         let mut command = Command::new("unshare");
-        command.current_dir(place.path("")).args(["--mount", "--net", "sh", "-ec", script]);
-        let said = answer(&mut command);
+        let said =
+            Answer::of(place.enter(&mut command).args(["--mount", "--net", "sh", "-ec", script]));
         let expected = format!("root true, web true, DNS {asks_dns}, module false");
-        assert_eq!((said.code, said.out), (0, expected), "{hosts}: {}", said.err);
+        assert_eq!(said.ok(), expected, "{hosts}");
     }
 }

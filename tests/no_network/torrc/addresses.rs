@@ -2,20 +2,17 @@
 
 use std::net::ToSocketAddrs as _;
 
-use support::program::{NO_NETWORK, Place};
+use kit::{NO_NETWORK, Place};
 
-use super::{
-    SERVICE, assert_read_as_by_tor, assert_refused, directory, follow, import, place, write,
-};
+use super::{SERVICE, assert_line_refused, assert_read_as_by_tor, follow, import, place};
+use crate::common::assert_only_says;
 
-/// The tables for these further lines, which tor takes and which pass `check`.
+/// Returns the tables for these further lines, which tor takes and which pass `check`.
 fn checked(lines: &str) -> toml::Table {
     let place = place();
     let torrc = format!("{SERVICE}{lines}\n");
     let found = assert_read_as_by_tor(&place, &torrc);
-    directory(&place, "etc");
-    let checked = follow(&place, &import(&place, torrc).out);
-    assert_eq!(checked.code, 0, "{lines}: {checked:?}");
+    follow(&place, &import(&place, torrc).out).ok();
     found
 }
 
@@ -52,25 +49,23 @@ fn the_source_address_is_the_one_that_tor_binds_its_links_to() {
     }
     let place = place();
     for address in ["224.0.0.1", "255.255.255.255", "127.1"] {
-        assert_refused(&place, &format!("{SERVICE}OutboundBindAddress {address}\n"), "torrc:3: ");
+        assert_line_refused(&place, &format!("OutboundBindAddress {address}"), "torrc:3: ");
     }
 }
 
 #[test]
 fn the_other_imports_print_what_check_accepts_or_name_the_key() {
     let place = Place::new();
-    let instance = place.rustbalance(&["key", "new", "instance.key"]).out;
-    let instance = instance.trim();
-    place.rustbalance(&["key", "new", "master.key"]);
+    let instance = place.new_key("instance.key");
+    place.new_key("master.key");
     let old = format!(
         "[master]\nidentity_key_path = 'master.key'\n[target]\nonion_address = '{instance}'\n\
          [publish]\nmax_intro_points = 2\n"
     );
-    write(&place, "config.toml", &old);
-    let said = place.rustbalance(&["import", "rustbalance-v0", "config.toml"]);
-    place.configure(&format!("{}{NO_NETWORK}", said.out));
-    let checked = place.rustbalance(&["check", "--config", "rustbalance.toml"]);
-    assert_eq!(checked.code, 0, "{said:?}{checked:?}");
+    place.write("config.toml", &old);
+    let said = place.rustbalance("import rustbalance-v0 config.toml");
+    place.configure(format!("{}{NO_NETWORK}", said.out));
+    place.run("check").ok();
 
     let probe = format!("{old}[health]\nhttp_probe_enabled = true\nhttp_probe_path = 'a b'\n");
     let socket = format!(
@@ -81,8 +76,7 @@ fn the_other_imports_print_what_check_accepts_or_name_the_key() {
     for (kind, text, key) in
         [("rustbalance-v0", probe, "check.path"), ("onionbalance", socket, "onionbalance_socket")]
     {
-        write(&place, "old", text);
-        let said = place.rustbalance(&["import", kind, "old"]);
-        assert!(said.code == 78 && said.out.is_empty() && said.err.contains(key), "{said:?}");
+        place.write("old", text);
+        assert_only_says(place.rustbalance(["import", kind, "old"]), 78, &[key]);
     }
 }

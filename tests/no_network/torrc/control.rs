@@ -1,10 +1,9 @@
 //! The options of the control port become `[control]`.
 
+use kit::{Config, Process};
 use support::controller::{Controller, LOGIN, cookie_login, hashed_password};
-use support::program::NO_NETWORK;
-use support::running::Process;
 
-use super::{SERVICE, assert_read_as_by_tor, assert_refused, directory, import, place, tables};
+use super::{SERVICE, assert_read_as_by_tor, assert_refused, import, place, tables};
 
 const DEFAULT_COOKIE: &str = "cookie_file = '/run/rustbalance/control.authcookie'";
 
@@ -12,7 +11,7 @@ const DEFAULT_COOKIE: &str = "cookie_file = '/run/rustbalance/control.authcookie
 fn a_torrc_with_only_a_control_port_becomes_the_table() {
     let place = place();
     let hash = hashed_password();
-    let here = place.path("").display().to_string();
+    let here = place.name("");
     let cookie = format!("CookieAuthentication 1\nCookieAuthFile {here}cookie");
     for (torrc, keys) in [
         (
@@ -71,31 +70,28 @@ fn what_the_control_port_cannot_have_is_left_out_with_a_warning() {
 #[test]
 fn an_imported_control_port_serves_and_a_reload_takes_services_from_a_new_import() {
     let place = place();
-    directory(&place, "run");
+    place.directory("run");
     let mut torrc = format!(
         "ControlSocket run/control\nCookieAuthentication 1\nCookieAuthFile run/cookie\n\
          HashedControlPassword {}\n",
         hashed_password()
     );
-    let configure = |printed: &str| {
-        place.configure(&format!("state_dir = \"state\"\n{printed}{NO_NETWORK}"));
-    };
     let control = import(&place, &torrc).out;
-    configure(&control);
+    place.configure(Config::bare().with(&control));
     let process = Process::start(&place);
-    let address = format!("unix:{}", place.path("run/control").display());
+    let address = format!("unix:{}", place.name("run/control"));
     let mut controller = Controller::logged_in(&address, LOGIN);
     Controller::logged_in(&address, &cookie_login(&place.path("run/cookie")));
     let added = controller.add("NEW:BEST Port=80");
 
     torrc += "HiddenServiceDir site\nHiddenServicePort 80\n";
     let printed = import(&place, &torrc).out.replace("site/master.key", "copy/master.key");
-    let onion = std::fs::read_to_string(place.path("site/hostname")).expect("the place has it");
-    let serves = |onion: &str| process.status().expect("it answers").to_string().contains(onion);
+    let onion = place.read("site/hostname");
+    let serves = |onion: &str| process.status().to_string().contains(onion);
     assert_eq!(controller.ask("SIGNAL RELOAD"), "250 OK\r\n");
     assert!(!serves(onion.trim()), "a reload reads no torrc");
-    assert_eq!(place.rustbalance(&["key", "import", "site", "copy/master.key"]).code, 0);
-    configure(&(printed + &control));
+    place.rustbalance("key import site copy/master.key").ok();
+    place.configure(Config::bare().with(printed + &control));
     assert_eq!(controller.ask("SIGNAL RELOAD"), "250 OK\r\n");
     assert!(serves(onion.trim()) && serves(&added));
 }

@@ -5,12 +5,13 @@
 
 use std::collections::BTreeSet;
 
+use kit::{NO_NETWORK, Place};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
-use support::program::{NO_NETWORK, Place, without_connections};
+use support::seccomp::without_connections;
 
-use super::{SERVICE, directory, follow, import, place, tables, tor, write};
+use super::{SERVICE, follow, import, place, tables, tor};
 
 /// Files in one run.
 const FILES: usize = 60;
@@ -67,12 +68,12 @@ const PROTECTIONS: &[Spellings] = &[
 /// Both options of single onion mode, set to 1.
 const SINGLE_ONION: [&str; 2] = ["HiddenServiceSingleHopMode", "HiddenServiceNonAnonymousMode"];
 
-/// One of the texts between `|`.
+/// Returns one of the texts between `|`.
 fn pick(texts: &'static str, rng: &mut StdRng) -> &'static str {
     texts.split('|').collect::<Vec<_>>().choose(rng).expect("a split has a part")
 }
 
-/// A line with a name and a value, in one of the ways to write them.
+/// Returns a line with a name and a value, in one of the ways to write them.
 fn line(name: &str, value: &str, rng: &mut StdRng) -> String {
     let name = match rng.random_range(0..6) {
         0 => name.to_lowercase(),
@@ -87,7 +88,7 @@ fn line(name: &str, value: &str, rng: &mut StdRng) -> String {
     }
 }
 
-/// One or two lines of an option. A line may have a wrong value, or none, or clear the option.
+/// Returns one or two lines of an option. Each may have a wrong value, or none, or clear it.
 fn lines(options: &[Spellings], rng: &mut StdRng) -> String {
     let (names, right, wrong) = *options.choose(rng).expect("every table has options");
     let mut text = String::new();
@@ -103,7 +104,7 @@ fn lines(options: &[Spellings], rng: &mut StdRng) -> String {
     text
 }
 
-/// A torrc with one or two services.
+/// Returns a torrc with one or two services.
 fn generate(rng: &mut StdRng) -> String {
     let mut text = format!("SocksPort 0\n{SERVICE}");
     if rng.random_bool(0.3) {
@@ -123,12 +124,12 @@ fn generate(rng: &mut StdRng) -> String {
     if rng.random_bool(0.2) { text.replace('\n', "\r\n") } else { text }
 }
 
-/// The values of an option in tor's dump, which leaves defaults out.
+/// Returns the values of an option in tor's dump, which leaves defaults out.
 fn values<'dump>(dump: &'dump str, option: &str) -> Vec<&'dump str> {
     dump.lines().filter_map(|line| line.strip_prefix(option)?.strip_prefix(' ')).collect()
 }
 
-/// The tables say what the dump says, by a reading of the dump that is not the import's.
+/// Asserts that the tables say what the dump says, by a reading that is not the import's.
 fn assert_same_as_dump(found: &toml::Table, dump: &str) {
     let is_public = values(dump, SINGLE_ONION[0]) == ["1"];
     assert_eq!(found.contains_key("single_onion"), is_public, "{found}{dump}");
@@ -151,13 +152,13 @@ fn assert_same_as_dump(found: &toml::Table, dump: &str) {
     assert_eq!(Vec::from_iter(ours), Vec::from_iter(tors), "{found}{dump}");
 }
 
-/// Compare the import of a text with tor's reading. Returns 0 if both refuse the text, 1 if it has
+/// Compares the import of a text with tor's reading. Returns 0 if both refuse the text, 1 if it has
 /// a protection that the import refuses, and 2 if it is imported.
 fn compare(place: &Place, torrc: &str) -> usize {
     let said = import(place, torrc);
     // Only the dump finds a second source address.
-    let verified = tor(place, &["--verify-config"]);
-    let Some(dump) = verified.and_then(|_| tor(place, &["--dump-config", "short"])) else {
+    let verified = tor(place, "--verify-config");
+    let Some(dump) = verified.and_then(|_| tor(place, "--dump-config short")) else {
         assert_eq!((said.code, said.out.as_str()), (78, ""), "tor refuses the file");
         return 0;
     };
@@ -171,10 +172,8 @@ fn compare(place: &Place, torrc: &str) -> usize {
     let found = said.out.parse().expect("an import prints TOML");
     assert_same_as_dump(&found, &dump);
     assert_eq!(found, tables(place, &dump), "{dump}");
-    write(place, "etc/rustbalance.toml", format!("{}{NO_NETWORK}", said.out));
-    let check = ["check", "--config", "etc/rustbalance.toml"];
-    let checked = without_connections(|| place.rustbalance(&check));
-    assert_eq!(checked.code, 0, "{said:?}{checked:?}");
+    place.write("etc/rustbalance.toml", format!("{}{NO_NETWORK}", said.out));
+    without_connections(|| place.rustbalance("check --config etc/rustbalance.toml")).ok();
     2
 }
 
@@ -184,12 +183,10 @@ fn a_generated_torrc_is_read_as_tor_reads_it_and_its_import_passes_check() {
     let seed = seed.expect("RUSTBALANCE_TEST_SEED is a number");
     let mut rng = StdRng::seed_from_u64(seed);
     let place = place();
-    for name in ["admin", "etc"] {
-        directory(&place, name);
-    }
-    place.rustbalance(&["key", "new", "admin/hs_ed25519_secret_key"]);
+    place.directory("admin");
+    place.new_key("admin/hs_ed25519_secret_key");
     let both = import(&place, format!("{SERVICE}{}", SERVICE.replace("site", "admin")));
-    assert_eq!(follow(&place, &both.out).code, 0);
+    follow(&place, &both.out).ok();
     let mut outcomes = [0; 3];
     for number in 0..FILES {
         let torrc = generate(&mut rng);

@@ -1,11 +1,8 @@
 //! `%include`, the bounds of what is read, and text that has to stay text.
 
-use std::os::unix::fs::symlink;
-
-use nix::sys::stat::Mode;
-
 use super::{
-    SERVICE, assert_read_as_by_tor, assert_refused, directory, follow, import, place, tables, write,
+    SERVICE, assert_line_refused, assert_read_as_by_tor, assert_refused, follow, import, place,
+    tables,
 };
 
 #[test]
@@ -14,12 +11,11 @@ fn files_are_included_in_tors_order() {
     for (name, port) in
         [("d/b.conf", 2), ("d/a.conf", 1), ("d/.c.conf", 3), ("d/sub/a.conf", 4), ("d/ab.txt", 5)]
     {
-        directory(&place, "d/sub");
-        write(&place, name, format!("HiddenServicePort 81 {port}"));
+        place.write(name, format!("HiddenServicePort 81 {port}"));
     }
-    write(&place, "nested", "%include d/b.conf\nHiddenServicePort 81 6\n");
-    symlink("nowhere", place.path("d/dangling")).expect("a new link");
-    let absolute = format!("{}/*/a.conf", place.path("d").display());
+    place.write("nested", "%include d/b.conf\nHiddenServicePort 81 6\n");
+    place.link("nowhere", "d/dangling");
+    let absolute = place.name("d/*/a.conf");
     for (pattern, ports) in [
         ("d", &[1, 5, 2][..]),
         ("d/*.conf", &[1, 2]),
@@ -34,23 +30,20 @@ fn files_are_included_in_tors_order() {
         let expected: Vec<_> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
         assert_eq!(found["service"][0]["port"][1]["backends"], expected.into(), "{pattern}");
     }
-    let said = import(&place, format!("{SERVICE}%include none/*.conf\n"));
-    assert!(said.code == 0 && said.err.contains("names no file"), "{said:?}");
-    assert_refused(&place, &format!("{SERVICE}%include none\n"), "torrc:3: cannot read none");
-    write(&place, "d/z.conf", "\nUseBridges 1\n");
-    assert_refused(&place, &format!("{SERVICE}%include d\n"), "d/z.conf:2: UseBridges: ");
+    import(&place, format!("{SERVICE}%include none/*.conf\n")).warns(&["names no file"]);
+    assert_line_refused(&place, "%include none", "torrc:3: cannot read none");
+    place.write("d/z.conf", "\nUseBridges 1\n");
+    assert_line_refused(&place, "%include d", "d/z.conf:2: UseBridges: ");
 }
 
 #[test]
 fn every_bound_ends_the_import_with_its_number() {
     let place = place();
-    let refused = |lines: &str, words: &str| {
-        assert_refused(&place, &format!("{SERVICE}{lines}"), words);
-    };
+    let refused = |lines: &str, words| assert_refused(&place, &format!("{SERVICE}{lines}"), words);
     refused("%include torrc\n", "more than 31 levels");
-    write(&place, "empty", "");
+    place.write("empty", "");
     refused(&"%include empty\n".repeat(1024), "more than 1024 files");
-    write(&place, "half", "#".repeat(1 << 19));
+    place.write("half", "#".repeat(1 << 19));
     refused("%include half\n%include half\n", "more than 1048576 bytes");
     refused(&"Log x\n".repeat(20_000), "more than 20000 options");
     refused(&"%include *.none\n".repeat(5000), "more than 10000 directory entries");
@@ -69,15 +62,14 @@ fn every_bound_ends_the_import_with_its_number() {
 #[test]
 fn only_regular_files_with_text_are_read_and_no_other_file_is_shown() {
     let place = place();
-    nix::unistd::mkfifo(&place.path("pipe"), Mode::S_IRWXU).expect("the place is ours");
-    assert_refused(&place, &format!("{SERVICE}%include pipe\n"), "not a regular file");
+    place.shell("mkfifo -m 700 pipe");
+    assert_line_refused(&place, "%include pipe", "not a regular file");
     for file in ["pipe", "site"] {
-        let said = place.rustbalance(&["import", "torrc", file]);
-        assert!(said.code == 78 && said.err.contains("not a regular file"), "{said:?}");
+        place.rustbalance(["import", "torrc", file]).fails(78, &["not a regular file"]);
     }
     let wide: Vec<u8> = SERVICE.encode_utf16().flat_map(u16::to_le_bytes).collect();
     assert!(import(&place, wide).err.contains("save the torrc as UTF-8"));
-    write(&place, "passwords", "me:hunter2\n");
+    place.write("passwords", "me:hunter2\n");
     let said = import(&place, format!("{SERVICE}%include passwords\n"));
     assert!(said.err.starts_with("passwords:1: ") && !said.err.contains("hunter2"), "{said:?}");
 }
@@ -89,8 +81,7 @@ fn the_text_of_a_torrc_becomes_no_key_no_command_and_no_control_character() {
         !text.contains(|one: char| (one.is_control() && one != '\n') || one == '\u{202e}')
     };
     let plain = tables(&place, SERVICE);
-    directory(&place, "d");
-    write(&place, "d/a\n[admin]\u{1b}[2J\u{9b}\u{202e}", "HiddenServicePort \"80\\n\"\nUser x\n");
+    place.write("d/a\n[admin]\u{1b}[2J\u{9b}\u{202e}", "HiddenServicePort \"80\\n\"\nUser x\n");
     let torrc = "HiddenServiceDir site\n%include d\n";
     assert_eq!(tables(&place, torrc), plain);
     assert!(is_text(&import(&place, torrc).out));
@@ -109,7 +100,6 @@ fn the_text_of_a_torrc_becomes_no_key_no_command_and_no_control_character() {
     std::fs::rename(place.path("site"), place.path(name)).expect("the place is ours");
     let said =
         import(&place, format!("HiddenServiceDir {name}\nHiddenServicePort 80 unix:/a\"'b\n"));
-    directory(&place, "etc");
-    let checked = follow(&place, &said.out);
-    assert!(checked.code == 0 && !place.path("etc/x").exists(), "{said:?}{checked:?}");
+    follow(&place, &said.out).ok();
+    assert!(!place.has("etc/x"), "{said:?}");
 }

@@ -1,144 +1,115 @@
 //! `key import` of a `HiddenServiceDir`, and of a key as tor's control port prints it.
 
-use std::fs::{File, Permissions};
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown, symlink};
+use std::os::unix::fs::MetadataExt as _;
 
-use base64::Engine as _;
-use support::program::{NO_NETWORK, Place};
+use kit::{Answer, Place, assert_lacks};
 
-use super::{CLIENT, directory, place, write};
+use super::{CLIENT, place};
+use crate::common::{hello, with_input};
 
 /// tor's key.
 const KEY: &str = "site/hs_ed25519_secret_key";
 
-/// A user that is not the test's.
-const TORS_USER: u32 = 54_321;
-
-/// The contents of a file.
-fn read(place: &Place, name: &str) -> Vec<u8> {
-    std::fs::read(place.path(name)).expect("it was written")
-}
-
-/// Change a file's mode.
-fn chmod(place: &Place, name: &str, mode: u32) {
-    std::fs::set_permissions(place.path(name), Permissions::from_mode(mode)).expect("it is ours");
-}
-
-/// The import of `site` fails, says this, and leaves nothing.
+/// Asserts that the import of `site` fails, says this, and leaves nothing.
+#[track_caller]
 fn assert_refused(place: &Place, words: &str) {
-    let said = place.rustbalance(&["key", "import", "site", "copy/master.key"]);
-    assert!(said.code == 1 && said.err.contains(words), "{words}: {said:?}");
-    assert!(!place.path("copy").exists(), "{words}");
+    place.rustbalance("key import site copy/master.key").fails(1, &[words]);
+    assert!(!place.has("copy"), "{words}");
 }
 
 #[test]
 fn a_private_services_copy_has_its_clients_and_is_not_served_to_everybody() {
     let place = place();
-    let hostname = read(&place, "site/hostname");
-    let said = place.rustbalance(&["key", "import", "site", "public/master.key"]);
-    assert_eq!(read(&place, "site/hostname"), hostname, "scripts go on reading tor's file");
-    assert_eq!((said.out.into_bytes(), said.err), (hostname, String::new()));
-    assert!(!place.path("public/authorized_clients").exists());
+    let import = |file| place.rustbalance(["key", "import", "site", file]);
+    let hostname = place.read("site/hostname");
+    let said = import("public/master.key");
+    assert_eq!(place.read("site/hostname"), hostname, "scripts go on reading tor's file");
+    assert_eq!((&said.out, &*said.err), (&hostname, ""));
+    assert!(!place.has("public/authorized_clients"));
 
-    write(&place, "site/authorized_clients/one.auth", CLIENT);
-    let said = place.rustbalance(&["key", "import", "site", "copy/master.key"]);
-    assert!(said.code == 0 && said.err.contains("[service.clients]"), "{said:?}");
-    assert!(read(&place, "copy/master.key") == read(&place, KEY), "the import changed the key");
-    assert_eq!(read(&place, "copy/authorized_clients/one.auth"), CLIENT.as_bytes());
-    place.configure(&format!(
-        "state_dir = \"state\"\n[[service]]\nkey = \"copy/master.key\"\n[[service.port]]\n\
-         virtual = 80\nhello = true\n{NO_NETWORK}"
-    ));
-    let said = place.rustbalance(&["check", "--config", "rustbalance.toml"]);
-    assert!(said.code == 78 && said.err.contains("one.auth"), "{said:?}");
+    place.write("site/authorized_clients/one.auth", CLIENT);
+    import("copy/master.key").warns(&["[service.clients]"]);
+    assert!(place.bytes("copy/master.key") == place.bytes(KEY), "the import changed the key");
+    assert_eq!(place.read("copy/authorized_clients/one.auth"), CLIENT);
+    place.configure(hello().set("service.key", "copy/master.key"));
+    place.run("check").fails(78, &["one.auth"]);
 
-    let again = place.rustbalance(&["key", "import", "site", "copy/master.key"]);
-    assert_eq!((again.code, again.out.as_bytes()), (0, &read(&place, "site/hostname")[..]));
-    assert_eq!(place.rustbalance(&["key", "new", "copy/other.key"]).code, 0);
-    for (file, words) in [
-        ("copy/other.key", "not overwritten"),
-        ("copy/b.key", "of its own"),
-        // This copy was made while the service was public.
-        ("public/master.key", "differ from tor's"),
-    ] {
-        let said = place.rustbalance(&["key", "import", "site", file]);
-        assert!(said.code == 1 && said.err.contains(words), "{said:?}");
-    }
-    assert!(place.path("copy/authorized_clients/one.auth").exists());
-    assert!(!place.path("copy/b.key").exists());
+    assert_eq!(import("copy/master.key").ok(), hostname);
+    place.new_key("copy/other.key");
+    import("copy/other.key").fails(1, &["not overwritten"]);
+    import("copy/b.key").fails(1, &["of its own"]);
+    // This copy was made while the service was public.
+    import("public/master.key").fails(1, &["differ from tor's"]);
+    assert!(place.has("copy/authorized_clients/one.auth") && !place.has("copy/b.key"));
 }
 
 #[test]
 fn root_copies_the_directory_of_tors_user_and_no_key_of_another() {
-    if !nix::unistd::geteuid().is_root() {
-        return rustbalance_lab::skipped("only root can give a file to another user");
+    if kit::lacks_root("giving a file to another user") {
+        return;
     }
     let place = place();
-    chown(place.path("site"), Some(TORS_USER), None).expect("root may");
+    place.shell("chown 54321 site");
     assert_refused(&place, "another owner");
-    chown(place.path(KEY), Some(TORS_USER), None).expect("root may");
-    let said = place.rustbalance(&["key", "import", KEY, "master.key"]);
-    assert!(said.code == 1 && said.err.contains("give its directory"), "{said:?}");
-    let said = place.rustbalance(&["key", "import", "site", "copy/master.key"]);
-    assert_eq!(said.out.as_bytes(), read(&place, "site/hostname"), "{said:?}");
-    let copy = place.path("copy/master.key").metadata().expect("it was made");
-    assert_eq!((copy.uid(), copy.mode() & 0o777), (0, 0o600));
+    place.shell(&format!("chown 54321 {KEY}"));
+    place.rustbalance(["key", "import", KEY, "master.key"]).fails(1, &["give its directory"]);
+    let onion = place.rustbalance("key import site copy/master.key").ok();
+    assert_eq!(onion, place.read("site/hostname"));
+    assert_eq!(
+        [place.metadata("copy/master.key").uid(), place.mode("copy/master.key")],
+        [0, 0o600]
+    );
 }
 
 #[test]
 fn a_directory_that_is_not_as_tor_leaves_it_is_refused() {
     let place = place();
-    chmod(&place, "site", 0o770);
-    assert_refused(&place, "chmod 700");
-    chmod(&place, "site", 0o750);
-    chmod(&place, KEY, 0o640);
-    assert_refused(&place, "chmod 600");
-    chmod(&place, KEY, 0o600);
-    let client = place.path("site/authorized_clients/one.auth");
-    symlink("../hs_ed25519_secret_key", &client).expect("a new link");
-    assert_refused(&place, "one.auth\": this is no line");
-    std::fs::remove_file(&client).expect("it is ours");
-    directory(&place, "site/authorized_clients/one.auth");
-    assert_refused(&place, "not a regular file");
-    write(&place, "site/hostname", format!("{}.onion\n", "a".repeat(56)));
-    assert_refused(&place, "the address of the key");
-    std::fs::rename(place.path(KEY), place.path("site/private_key")).expect("it is ours");
-    assert_refused(&place, "version 2");
+    for (script, words) in [
+        ("chmod 770 .", "chmod 700"),
+        ("chmod 750 .; chmod 640 $key", "chmod 600"),
+        ("chmod 600 $key; ln -s ../$key $client", "one.auth\": this is no line"),
+        ("rm $client; mkdir -m 700 $client", "not a regular file"),
+        (&format!("echo {}.onion > hostname", "a".repeat(56)), "the address of the key"),
+        ("mv $key private_key", "version 2"),
+    ] {
+        let names = "key=hs_ed25519_secret_key client=authorized_clients/one.auth";
+        place.shell(&format!("cd site; {names}; {script}"));
+        assert_refused(&place, words);
+    }
+}
+
+/// Imports a file with `text` to `file`, and asserts that the key's `blob` is not printed.
+fn import_reply(place: &Place, text: &str, file: &str, blob: &str) -> Answer {
+    place.write_private("reply", text);
+    let said = place.rustbalance(["key", "import", "reply", file]);
+    assert_lacks(&format!("{said:?}"), &[&blob[..20]]);
+    said
 }
 
 #[test]
 fn a_key_of_the_control_port_is_read_from_a_file_or_standard_input_and_never_shown() {
     let place = place();
-    let key = read(&place, KEY);
-    let blob = base64::engine::general_purpose::STANDARD.encode(&key[32..]);
-    let import = |text: &str, file: &str| {
-        write(&place, "reply", text);
-        chmod(&place, "reply", 0o600);
-        let said = place.rustbalance(&["key", "import", "reply", file]);
-        assert!(!format!("{said:?}").contains(&blob[..20]), "the key is printed");
-        said
-    };
+    let key = place.bytes(KEY);
+    let blob = data_encoding::BASE64.encode(&key[32..]);
     for (text, file) in [
         (format!("ED25519-V3:{blob}"), "a.key"),
         (format!("\u{feff}ed25519-v3:{}\r\n", blob.trim_end_matches('=')), "b.key"),
         (format!("250-ServiceID=x\r\n250-PrivateKey=ED25519-V3:{blob}\r\n250 OK\r\n"), "c.key"),
     ] {
-        let said = import(&text, file);
-        assert!(said.code == 0 && read(&place, file) == key, "{said:?}");
+        import_reply(&place, &text, file, &blob).ok();
+        assert!(place.bytes(file) == key, "{file}");
     }
-    let mut command = place.command(&["key", "import", "-", "d.key"]);
-    let output = command.stdin(File::open(place.path("reply")).expect("it is there")).output();
-    assert_eq!(output.expect("the binary was built").stdout, read(&place, "site/hostname"));
+    let piped = with_input(place.command("key import - d.key"), place.read("reply"));
+    assert_eq!(piped.ok(), place.read("site/hostname"));
 
     for (text, words) in [
         (format!("ED25519-V3:{}", &blob[..80]), "64 bytes"),
         (format!("ED25519-V3:{blob}\n").repeat(2), "several"),
         (format!("ED25519-V3:{}==", "A".repeat(86)), "scalar"),
     ] {
-        let said = import(&text, "e.key");
-        assert!(said.code == 1 && said.err.contains(words), "{said:?}");
+        import_reply(&place, &text, "e.key", &blob).fails(1, &[words]);
     }
-    let said = place.rustbalance(&["key", "import", &format!("ED25519-V3:{blob}"), "e.key"]);
-    assert!(said.code == 1 && said.err.contains("standard input"), "it is taken as an argument");
-    assert!(!said.err.contains(&blob[..20]) && !place.path("e.key").exists());
+    let as_argument = place.rustbalance(format!("key import ED25519-V3:{blob} e.key"));
+    assert_lacks(&as_argument.fails(1, &["standard input"]), &[&blob[..20]]);
+    assert!(!place.has("e.key"));
 }

@@ -1,6 +1,11 @@
 //! Earlier, abbreviated, misspelled and unknown names of options.
 
-use super::{SERVICE, assert_read_as_by_tor, assert_refused, import, place, tables, tor, write};
+use kit::{assert_has, assert_lacks};
+
+use super::{
+    SERVICE, assert_line_refused, assert_read_as_by_tor, assert_refused, import, import_without,
+    place, tables, tor,
+};
 
 #[test]
 fn an_earlier_or_abbreviated_name_hides_no_protection() {
@@ -12,16 +17,15 @@ fn an_earlier_or_abbreviated_name_hides_no_protection() {
         ("BandwidthRateBytes", "BandwidthRate", "1048576"),
         ("ExcludeNod", "ExcludeNodes", "{de}"),
     ] {
-        assert_refused(&place, &format!("{SERVICE}{name} {value}\n"), &format!("as {option}, "));
-        let dump = tor(&place, &["--dump-config", "short"]).expect("tor takes the name");
+        assert_line_refused(&place, &format!("{name} {value}"), &format!("as {option}, "));
+        let dump = tor(&place, "--dump-config short").expect("tor takes the name");
         assert!(dump.contains(&format!("{option} {value}\n")), "{dump}");
         for without in [name, option] {
-            let said = place.rustbalance(&["import", "torrc", "torrc", "--without", without]);
-            assert!(said.code == 0 && said.err.contains("left out"), "{said:?}");
+            import_without(&place, without).warns(&["left out"]);
         }
     }
     assert_read_as_by_tor(&place, &format!("{SERVICE}HiddenServiceAllow 1\nUseBr 0\n"));
-    assert_refused(&place, &format!("{SERVICE}Exclude {{de}}\n"), "may read this as ExcludeNodes");
+    assert_line_refused(&place, "Exclude {de}", "may read this as ExcludeNodes");
 }
 
 #[test]
@@ -40,20 +44,18 @@ fn a_misspelled_option_of_a_service_or_a_protection_is_an_error_until_it_is_left
         ("DirServers", "DirAuthority"),
         ("OutboundBindAdress", "OutboundBindAddress"),
     ] {
-        let said = import(&place, format!("{SERVICE}{name} admin\nHiddenServicePort 8080\n"));
         let words = format!("torrc:3: {name}: tor 0.4.9 has no such option; write {meant} if");
-        assert!(said.code == 78 && said.out.is_empty() && said.err.contains(&words), "{said:?}");
-        assert!(said.err.contains(&format!("`--without {name}`")), "{said:?}");
-        assert_eq!(tor(&place, &["--verify-config"]), None, "tor takes {name}");
-        let left_out = place.rustbalance(&["import", "torrc", "torrc", "--without", name]);
-        assert!(left_out.code == 0 && left_out.err.contains("left out"), "{left_out:?}");
-        for errors in [said.err, left_out.err] {
+        let refusal =
+            assert_line_refused(&place, &format!("{name} admin\nHiddenServicePort 8080"), &words);
+        assert_has(&refusal, &[&format!("`--without {name}`")]);
+        assert_eq!(tor(&place, "--verify-config"), None, "tor takes {name}");
+        for errors in [refusal, import_without(&place, name).warns(&["left out"])] {
             let is_named = errors.contains("ports below it join the service above");
             assert_eq!(is_named, meant == "HiddenServiceDir", "{errors}");
         }
     }
     assert_refused(&place, "HidenServiceDir site\n", "write HiddenServiceDir");
-    assert_refused(&place, &format!("{SERVICE}HiddenServiceOfTomorrow 1\n"), "--without");
+    assert_line_refused(&place, "HiddenServiceOfTomorrow 1", "--without");
 }
 
 #[test]
@@ -62,7 +64,7 @@ fn another_unknown_option_is_a_warning() {
     let lines = "Frobnicate hunter2\nSocksPrt 0\nContactInof me\nExitNodez {de}\n";
     let said = import(&place, format!("{SERVICE}{lines}"));
     assert_eq!((said.code, said.err.matches("no such option").count()), (0, 4), "{said:?}");
-    assert!(!format!("{said:?}").contains("hunter2"), "{said:?}");
+    assert_lacks(&format!("{said:?}"), &["hunter2"]);
     assert_eq!(said.out.parse(), Ok(tables(&place, SERVICE)));
 }
 
@@ -71,18 +73,14 @@ fn another_unknown_option_is_a_warning() {
 #[test]
 fn every_option_of_tor_is_known_by_its_full_name() {
     let place = place();
-    write(&place, "torrc", "");
-    let options = tor(&place, &["--list-torrc-options"]).expect("tor lists its options");
+    place.write("torrc", "");
+    let options = tor(&place, "--list-torrc-options").expect("tor lists its options");
     let options: Vec<_> = options.lines().filter(|option| *option != "HiddenServiceDir").collect();
     assert!(options.len() > 300, "{options:?}");
-    write(&place, "torrc", format!("{SERVICE}{} 1\n", options.join(" 1\n")));
-    let said = place.rustbalance(&["import", "torrc", "torrc"]);
-    for words in ["tor 0.4.9", "write it out", "reads this as", "more problems"] {
-        assert!(!said.err.contains(words), "{said:?}");
-    }
+    let said = import(&place, format!("{SERVICE}{} 1\n", options.join(" 1\n")));
+    assert_lacks(&said.err, &["tor 0.4.9", "write it out", "reads this as", "more problems"]);
     // Warnings are printed only beside a configuration.
     let refused = said.err.lines().filter_map(|line| line.split(": ").nth(1));
     let without = refused.collect::<Vec<_>>().join(",");
-    let said = place.rustbalance(&["import", "torrc", "torrc", "--without", &without]);
-    assert!(said.code == 0 && !said.err.contains("tor 0.4.9"), "{said:?}");
+    assert_lacks(&import_without(&place, &without).warns(&[]), &["tor 0.4.9"]);
 }

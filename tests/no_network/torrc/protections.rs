@@ -1,10 +1,10 @@
 //! What protects a service under tor is carried over, or ends the import.
 
-use std::os::unix::fs::symlink;
+use kit::{assert_has, assert_lacks};
 
 use super::{
-    CLIENT, SERVICE, assert_read_as_by_tor, assert_refused, directory, follow, import, place,
-    tables, tor, write,
+    CLIENT, SERVICE, assert_line_refused, assert_read_as_by_tor, assert_refused, follow, import,
+    import_without, place, tables, tor,
 };
 
 #[test]
@@ -35,13 +35,11 @@ fn a_protection_that_would_be_lost_is_an_error_until_it_is_given_up_by_name() {
         "HiddenServiceAuthorizeClient stealth hunter2",
     ] {
         let name = line.split(' ').next().expect("it has a name").trim_start_matches('+');
-        let refused = import(&place, format!("{SERVICE}{line}\n"));
-        assert_eq!((refused.code, refused.out.as_str()), (78, ""), "{line}");
-        assert!(refused.err.contains(&format!("`--without {name}`")), "{refused:?}");
-        let said = place.rustbalance(&["import", "torrc", "torrc", "--without", name]);
+        let refused = assert_line_refused(&place, line, &format!("`--without {name}`"));
+        let said = import_without(&place, name);
         assert!(said.code == 0 && said.err.starts_with("warning: torrc:3: "), "{said:?}");
-        assert!(said.out.contains(&format!("{name} -> left out by --without")), "{said:?}");
-        assert!(!format!("{refused:?}{said:?}").contains("hunter2"), "{refused:?}{said:?}");
+        assert_has(&said.out, &[&format!("{name} -> left out by --without")]);
+        assert_lacks(&format!("{refused}{said:?}"), &["hunter2"]);
     }
 }
 
@@ -59,7 +57,7 @@ fn the_last_line_of_a_protection_holds() {
         let found = assert_read_as_by_tor(&place, &format!("{SERVICE}{lines}\n"));
         assert_eq!(found, tables(&place, SERVICE));
     }
-    assert_refused(&place, &format!("{SERVICE}UseBridges 0\nUseBridges 1\n"), "torrc:4: ");
+    assert_line_refused(&place, "UseBridges 0\nUseBridges 1", "torrc:4: ");
 }
 
 /// Proves that a line without a value is 0, and not the default, and that it leaves a list alone.
@@ -72,8 +70,8 @@ fn a_line_without_a_value_drops_no_protection() {
         ("ClientUseIPv4 1\nClientUseIPv4 \"\"", "ClientUseIPv4 0"),
         ("ExcludeNodes {de}\nExcludeNodes", "ExcludeNodes {de}"),
     ] {
-        assert_refused(&place, &format!("{SERVICE}{lines}\n"), "keep tor");
-        let dump = tor(&place, &["--dump-config", "short"]).expect("tor takes the lines");
+        assert_line_refused(&place, lines, "keep tor");
+        let dump = tor(&place, "--dump-config short").expect("tor takes the lines");
         assert!(dump.contains(in_force), "{dump}");
     }
 }
@@ -97,7 +95,7 @@ fn single_onion_mode_is_on_only_where_tor_has_it_on() {
         ("HiddenServiceSingleHopMode 1 or 0", "write 0 or 1"),
     ] {
         assert_refused(&place, &format!("{set}{line}\n{SERVICE}"), words);
-        assert_eq!(tor(&place, &["--verify-config"]), None, "tor takes {line:?}");
+        assert_eq!(tor(&place, "--verify-config"), None, "tor takes {line:?}");
     }
 }
 
@@ -112,15 +110,13 @@ fn a_proxy_and_a_source_address_are_carried_over() {
         let found = tables(&place, format!("{SERVICE}{line}\n"));
         assert_eq!(found["arti"]["channel"]["outbound_proxy"].as_str(), Some(url));
     }
-    assert_refused(&place, &format!("{SERVICE}Socks5Proxy proxy.example:9\n"), "IP address");
+    assert_line_refused(&place, "Socks5Proxy proxy.example:9", "IP address");
     let lines = "OutboundBindAddressOR 127.0.0.2\nOutboundBindAddress 127.0.0.3\n\
                  Socks5Proxy 127.0.0.1:9\nHashedControlPassword hunter2\nBridge hunter2\n";
     let said = import(&place, format!("{SERVICE}{lines}"));
-    assert!(said.out.contains("[turbo]\nsource_addresses = [\"127.0.0.2\"]\n"), "{said:?}");
+    assert_has(&said.out, &["[turbo]\nsource_addresses = [\"127.0.0.2\"]\n"]);
     assert!(said.out.contains("[control] hashed_password\n") && !said.out.contains("hunter2"));
-    directory(&place, "etc");
-    let checked = follow(&place, &said.out);
-    assert_eq!(checked.code, 0, "{checked:?}");
+    follow(&place, &said.out).ok();
 }
 
 #[test]
@@ -129,8 +125,8 @@ fn a_single_onion_service_is_imported_with_a_warning() {
     let said = import(&place(), format!("{lines}{SERVICE}"));
     assert_eq!((said.code, said.err.matches("is public").count()), (0, 1));
     assert!(said.out.contains("[single_onion]\nenabled = true\nlocation_is_public = true\n"));
-    let half = import(&place(), format!("HiddenServiceSingleHopMode 1\n{SERVICE}"));
-    assert!(half.code == 78 && half.err.contains("both or neither"), "{half:?}");
+    import(&place(), format!("HiddenServiceSingleHopMode 1\n{SERVICE}"))
+        .fails(78, &["both or neither"]);
 }
 
 #[test]
@@ -161,9 +157,7 @@ fn every_rate_and_burst_of_tors_proof_of_work_becomes_one_that_is_accepted() {
              HiddenServicePoWQueueBurst {burst}\n"
         );
         let said = import(&place, format!("{SERVICE}{lines}"));
-        directory(&place, "etc");
-        let checked = follow(&place, &said.out);
-        assert_eq!(checked.code, 0, "{said:?}{checked:?}");
+        follow(&place, &said.out).ok();
     }
 }
 
@@ -171,24 +165,21 @@ fn every_rate_and_burst_of_tors_proof_of_work_becomes_one_that_is_accepted() {
 fn clients_are_named_where_tor_has_some_and_an_unreadable_list_is_an_error() {
     let place = place();
     let clients = || tables(&place, SERVICE)["service"][0].get("clients").cloned();
-    write(&place, "site/authorized_clients/one.auth.off", CLIENT);
+    place.write("site/authorized_clients/one.auth.off", CLIENT);
     assert_eq!(clients(), None, "tor serves everybody");
-    write(&place, "site/authorized_clients/one.auth", CLIENT);
+    place.write("site/authorized_clients/one.auth", CLIENT);
     let named = clients().expect("tor serves one client")["directory"].clone();
     assert_eq!(named.as_str(), Some("site/authorized_clients"));
-    directory(&place, "etc");
-    let checked = follow(&place, &import(&place, SERVICE).out);
-    assert_eq!(checked.code, 0, "{checked:?}");
+    follow(&place, &import(&place, SERVICE).out).ok();
 
-    let list = place.path("site/authorized_clients");
-    std::fs::remove_dir_all(&list).expect("the place is ours");
-    // A loop of links, since root may read every directory.
-    symlink(&list, &list).expect("a new link");
-    assert_refused(&place, SERVICE, "may be a private one");
-    std::fs::remove_file(&list).and_then(|()| symlink("unmounted", &list)).expect("a new link");
-    assert_refused(&place, SERVICE, "may be a private one");
-    let said = import(&place, "HiddenServiceDir absent\nHiddenServicePort 80\n");
-    assert!(said.code == 0 && said.err.contains("there is no such directory"), "{said:?}");
+    // The first is a loop of links, since root may read every directory.
+    for target in ["authorized_clients", "unmounted"] {
+        place.remove("site/authorized_clients");
+        place.link(target, "site/authorized_clients");
+        assert_refused(&place, SERVICE, "may be a private one");
+    }
+    import(&place, "HiddenServiceDir absent\nHiddenServicePort 80\n")
+        .warns(&["there is no such directory"]);
 }
 
 #[test]
@@ -221,7 +212,7 @@ fn a_dropped_option_that_changes_the_choice_of_relays_is_a_warning() {
         let said = import(&place, format!("{SERVICE}{line}\n"));
         let is_warned = said.err.starts_with(&format!("warning: torrc:3: {name}: "));
         assert!(said.code == 0 && is_warned && !said.err.contains("no such"), "{said:?}");
-        assert!(!format!("{said:?}").contains("192.0.2.1"), "{said:?}");
+        assert_lacks(&format!("{said:?}"), &["192.0.2.1"]);
     }
     let harmless = "UseEntryGuards 1\nStrictNodes 0\nExitNodes {de}\n/ExitNodes\nSocksPort 0\n";
     let said = import(&place, format!("{SERVICE}{harmless}"));

@@ -1,10 +1,10 @@
 //! A program locks, unlocks and wipes the sealed keys of its running services.
 
-use rustbalance::{Error, ErrorKind, FullConfig, Launch, MasterKey, Passphrase, Running};
+use kit::{Config, Place};
+use rustbalance::{Error, ErrorKind, MasterKey, Passphrase, Running};
 use rustbalance_status::KeysState::{self, Locked, Open};
 use rustbalance_vault::file;
 use rustbalance_vault::sealed::{SealTo, seal_at_cost};
-use support::program::{NO_NETWORK, Place};
 
 /// The logarithm of scrypt's work factor: low, so that an unlock takes no second.
 const SCRYPT_LOG: u8 = 10;
@@ -17,7 +17,7 @@ fn passphrase(text: &str) -> Passphrase {
 fn write_sealed_key(place: &Place, passphrase: Passphrase) {
     let key = MasterKey::generate();
     key.create_new(&place.path("unsealed.key")).expect("the file is new");
-    let bytes = std::fs::read(place.path("unsealed.key")).expect("the file was written");
+    let bytes = place.bytes("unsealed.key");
     let sealed = seal_at_cost(&bytes, &SealTo::Passphrase(passphrase), SCRYPT_LOG);
     let path = place.path("sealed.key");
     file::create_new(&path, &sealed.expect("a key can be sealed")).expect("the file is new");
@@ -28,19 +28,11 @@ fn write_sealed_key(place: &Place, passphrase: Passphrase) {
 
 /// Starts a service for each name, with the key in `NAME.key`. Sealed keys start locked.
 fn start(place: &Place, names: &[&str]) -> Running {
-    let service = |name: &&str| {
-        format!(
-            "[[service]]\nname = \"{name}\"\nkey = \"{name}.key\"\n\
-             [[service.port]]\nvirtual = 80\nhello = true\n"
-        )
-    };
-    let services: String = names.iter().map(service).collect();
-    place.configure(&format!(
-        "state_dir = \"state\"\n[vault]\nunlock = \"wait\"\n{services}\
-         [turbo]\ninstances = 1\n{NO_NETWORK}"
-    ));
-    let config = FullConfig::load(&place.path("rustbalance.toml")).expect("the file is right");
-    Launch::new_full(config).spawn(drop).expect("no network is needed")
+    let config = names.iter().fold(Config::bare().set("vault.unlock", "wait"), |config, name| {
+        let port = "port = [{ virtual = 80, hello = true }]";
+        config.with(format!("[[service]]\nname = '{name}'\nkey = '{name}.key'\n{port}"))
+    });
+    crate::launch(place, config).expect("no network is needed")
 }
 
 fn states(running: &Running) -> Vec<KeysState> {
@@ -62,8 +54,7 @@ fn a_sealed_key_is_unlocked_locked_and_wiped_and_a_plain_key_is_left_alone() {
     let running = start(&place, &["sealed", "plain"]);
     assert_eq!(states(&running), [Locked, Open]);
 
-    let without = running.unlock_keys(None);
-    assert_refused(without, "a passphrase is needed");
+    assert_refused(running.unlock_keys(None), "a passphrase is needed");
     let wrong = running.unlock_keys(Some(&passphrase("wrong horse")));
     assert_refused(wrong, "the passphrase is wrong");
     assert_eq!(states(&running), [Locked, Open]);
@@ -73,17 +64,16 @@ fn a_sealed_key_is_unlocked_locked_and_wiped_and_a_plain_key_is_left_alone() {
         assert_eq!(states(&running), [Open, Open]);
         assert_eq!(running.lock_keys(all).expect("a key is sealed"), ["sealed"]);
         assert_eq!(states(&running), [Locked, Open]);
-        assert!(place.path("sealed.key").exists(), "a lock deletes no key");
+        assert!(place.has("sealed.key"), "a lock deletes no key");
     }
 
     running.unlock_keys(Some(&right)).expect("the key is locked");
-    let again = running.unlock_keys(None);
-    assert_refused(again, "nothing is locked");
+    assert_refused(running.unlock_keys(None), "nothing is locked");
 
     let deleted = running.wipe_keys().expect("a key is sealed");
     assert!(deleted.contains(&place.path("sealed.key")), "{deleted:?}");
     assert!(deleted.iter().all(|path| !path.exists()), "{deleted:?}");
-    assert!(place.path("plain.key").exists());
+    assert!(place.has("plain.key"));
     assert_eq!(states(&running), [Locked, Open]);
 }
 
@@ -94,6 +84,6 @@ fn without_a_sealed_key_nothing_is_locked_or_deleted() {
     let running = start(&place, &["plain"]);
     assert_refused(running.lock_keys(true), "no key is sealed");
     assert_refused(running.wipe_keys(), "no key is sealed");
-    assert!(place.path("plain.key").exists());
+    assert!(place.has("plain.key"));
     assert_eq!(states(&running), [Open]);
 }
