@@ -103,10 +103,8 @@ mod tests {
 
     #[test]
     fn an_existing_file_stays_as_it_is() {
-        let dir = tempfile::tempdir().expect("a directory");
-        let path = dir.path().join("a.csv");
-        std::fs::write(&path, "mine").expect("a file");
-        assert!(Csv::create(&path).is_err());
-        assert_eq!(std::fs::read_to_string(&path).expect("the file"), "mine");
+        let place = kit::Place::new();
+        assert!(Csv::create(&place.write("a.csv", "mine")).is_err());
+        assert_eq!(place.read("a.csv"), "mine");
     }
 }

@@ -10,9 +10,6 @@ use crate::cost::Tree;
 pub(crate) struct Pinned(Vec<(Pid, CpuSet)>);
 
 /// Returns the CPUs on which this process may run, in order; at least one.
-///
-/// # Errors
-/// When the kernel does not tell them.
 pub(crate) fn allowed_cpus() -> Result<Vec<usize>> {
     let allowed = sched_getaffinity(Pid::this())?;
     Ok((0..CpuSet::count()).filter(|cpu| allowed.is_set(*cpu) == Ok(true)).collect())
@@ -20,17 +17,11 @@ pub(crate) fn allowed_cpus() -> Result<Vec<usize>> {
 
 impl Pinned {
     /// Pins all threads of `tree` to the first of the [`allowed_cpus`].
-    ///
-    /// # Errors
-    /// When there is no such CPU.
     pub(crate) fn to_first_cpu(tree: &Tree) -> Result<Pinned> {
         Pinned::to(tree, *allowed_cpus()?.first().context("there is no CPU")?)
     }
 
     /// Pins all threads of `tree` to `cpu`. A thread that ends meanwhile is left out.
-    ///
-    /// # Errors
-    /// When the number is too large for a CPU.
     pub(crate) fn to(tree: &Tree, cpu: usize) -> Result<Pinned> {
         let mut only = CpuSet::new();
         only.set(cpu)?;

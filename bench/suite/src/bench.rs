@@ -2,16 +2,17 @@
 //! is void.
 
 use std::fs::File;
+use std::io::Write as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Error, Result};
+use anyhow::{Context as _, Result};
 use rustbalance_lab::directory::{LargeDirectory, LargeOptions};
 
-use crate::cost::{Tree, machine_busy, machine_stolen};
+use crate::cost::{machine_stolen, percent_of_machine};
 use crate::sample::{Sample, Values};
 use crate::site::Site;
-use crate::subject::{Kind, Subject};
+use crate::subject::{Kind, Subject, name_controls};
 use crate::turns;
 
 /// How thorough a run is.
@@ -51,78 +52,69 @@ pub(crate) const STEAL: &str = "steal_percent";
 /// How often a void round is tried again, except in a smoke run.
 const VOID_ROUNDS_MAX: usize = 2;
 
+/// The arguments that several suites share.
+#[derive(Clone, Copy)]
+pub(crate) struct Inputs<'a> {
+    pub level: Level,
+    /// The value of `--rounds`.
+    pub rounds: Option<usize>,
+    /// The binary of `--other`.
+    pub other: Option<&'a Path>,
+    /// The directory of `--logs`.
+    pub logs: Option<&'a Path>,
+}
+
 /// A run.
 pub(crate) struct Bench {
-    /// The network, the clients and the servers around the subjects.
     pub site: Site,
-    /// How thorough.
     pub level: Level,
     /// All that was measured.
     pub samples: Vec<Sample>,
-    /// Where it is written as it comes.
+    /// Gets each sample as it comes, as a line of JSON.
     raw: File,
-    /// When it began.
     started: Instant,
-    /// Steps that are done.
     steps_done: usize,
-    /// Steps in all.
     steps: usize,
 }
 
 impl Bench {
-    /// A run that writes its raw data to a new file, JSON lines.
-    ///
-    /// # Errors
-    /// When the file cannot be made.
+    /// Begins a run of so many steps, which writes its raw data to a new file.
     pub(crate) fn new(site: Site, level: Level, raw: &Path, steps: usize) -> Result<Bench> {
-        let file = File::create_new(raw);
-        let raw = file.with_context(|| format!("cannot make {}", raw.display()))?;
-        let started = Instant::now();
-        let samples = Vec::new();
+        let raw =
+            File::create_new(raw).with_context(|| format!("cannot make {}", raw.display()))?;
+        let (samples, started) = (Vec::new(), Instant::now());
         Ok(Bench { site, level, samples, raw, started, steps_done: 0, steps })
     }
 
     /// Runs a suite, and records its length and the CPU time that the host has withheld meanwhile.
-    ///
-    /// # Errors
-    /// When the suite fails, or the raw data cannot be written.
     pub(crate) fn run_suite(
         &mut self,
         name: &str,
         run: impl FnOnce(&mut Bench) -> Result<()>,
     ) -> Result<()> {
-        let stolen = machine_stolen();
-        let started = Instant::now();
+        let (stolen, started) = (machine_stolen(), Instant::now());
         let result = run(self);
         let seconds = started.elapsed().as_secs_f64();
-        let cpus = std::thread::available_parallelism()?.get() as f64;
-        let steal = 100.0 * machine_stolen().saturating_sub(stolen).as_secs_f64() / seconds / cpus;
-        let values = Values::from([(STEAL, steal), ("minutes", seconds / 60.0)]);
-        self.record_result(HOST.0, HOST.1, name, 0, Ok(values))?;
+        let steal = percent_of_machine(machine_stolen().saturating_sub(stolen), seconds);
+        self.record(Sample::new(HOST, name, 0, [(STEAL, steal), ("minutes", seconds / 60.0)]))?;
         result
     }
 
-    /// One step is done: tell how far it is.
+    /// Counts a step as done, and tells how far the run is.
     pub(crate) fn step(&mut self, what: &str) {
         self.steps_done += 1;
         let elapsed = self.started.elapsed();
-        let left = elapsed.mul_f64(
-            self.steps.saturating_sub(self.steps_done) as f64 / self.steps_done.max(1) as f64,
-        );
-        let text = format!("{what}; {}, about {} left", minutes(elapsed), minutes(left));
-        self.say(&text);
+        let steps_left = self.steps.saturating_sub(self.steps_done);
+        let left = elapsed.mul_f64(steps_left as f64 / self.steps_done as f64);
+        self.say(&format!("{what}; {}, about {} left", minutes(elapsed), minutes(left)));
     }
 
-    /// Tell something.
     pub(crate) fn say(&self, what: &str) {
         eprintln!("[{}/{}] {what}", self.steps_done, self.steps);
     }
 
-    /// Start subjects and wait until all of them serve. They get the lab's directory, enlarged as
+    /// Starts subjects and waits until all of them serve. They get the lab's directory, enlarged as
     /// `directory` says.
-    ///
-    /// # Errors
-    /// When one does not.
     pub(crate) fn start(
         &self,
         kinds: &[Kind],
@@ -135,136 +127,77 @@ impl Bench {
             LargeDirectory::new(&site.lab, LargeOptions { relays, ..options })
         };
         let large = directory.map(enlarge).transpose()?;
-        let starting = kinds.iter().map(|kind| {
+        let mut subjects = Vec::new();
+        for kind in kinds {
             eprintln!("starting {}", kind.name());
-            kind.start(site, large.as_ref())
-        });
-        let mut subjects = starting.collect::<Result<Vec<_>>>()?;
+            subjects.push(kind.start(site, large.as_ref())?);
+        }
         for subject in &subjects {
             site.wait_until_served(&subject.onion).with_context(|| subject.name.clone())?;
         }
-        // The second of two equal subjects is the control.
-        for at in 1..subjects.len() {
-            if subjects[..at].iter().any(|earlier| earlier.name == subjects[at].name) {
-                subjects[at].name.push_str(AGAIN);
-            }
-        }
+        name_controls(&mut subjects);
         Ok(subjects)
     }
 
-    /// Measure each subject in each round, in turns. A round in which one of them fails is void for
-    /// all, is reported as void, and is tried again.
-    ///
-    /// # Errors
-    /// When the raw data cannot be written.
-    pub(crate) fn interleave(
+    /// Measures each subject in each round, in turns. A round in which one of them fails is void
+    /// for all, and is tried again.
+    pub(crate) fn interleave<S: AsRef<Subject>>(
         &mut self,
-        suite: &'static str,
-        case: &str,
+        case: (&'static str, &str),
         rounds: usize,
-        subjects: &[Subject],
-        measure: impl Fn(&Site, &Subject) -> Result<Values>,
+        subjects: &[S],
+        measure: impl Fn(&Site, &S) -> Result<Values>,
     ) -> Result<()> {
         let (mut good, mut round) = (0, 0);
         let seed = rand::random();
         let rounds_max = rounds + self.level.pick(0, VOID_ROUNDS_MAX, VOID_ROUNDS_MAX);
         while good < rounds && round < rounds_max {
             let mut results = Vec::new();
-            let mut void = None;
             for turn in turns::order(subjects.len(), round, seed) {
-                let subject = &subjects[turn];
-                let measured = measure(&self.site, subject);
-                match subject.verify_directory().and(measured) {
-                    Ok(values) => results.push((subject.name.clone(), values)),
-                    Err(error) => {
-                        results.push((subject.name.clone(), Values::new()));
-                        void = Some(self.say_void(case, round, &subject.name, &error));
-                        // The figures of this round will not count.
-                        break;
-                    }
+                let subject: &Subject = subjects[turn].as_ref();
+                let measured = measure(&self.site, &subjects[turn]);
+                results.push((&*subject.name, subject.verify_directory().and(measured)));
+                if results.iter().any(|(_, result)| result.is_err()) {
+                    break;
                 }
             }
-            good += usize::from(void.is_none());
-            for (subject, values) in results {
-                let void = void.clone();
-                self.record(Sample { suite, case: case.to_owned(), subject, round, values, void })?;
-            }
-            self.step(&format!("{suite}, {case}, round {} of {rounds}", round + 1));
+            good += usize::from(results.iter().all(|(_, result)| result.is_ok()));
+            self.record_round(case, round, results)?;
             round += 1;
+            self.step(&format!("{}, {}, round {round} of {rounds}", case.0, case.1));
         }
         Ok(())
     }
 
-    /// Keep what one subject did in a round that it has to itself: its values, or a void sample
-    /// with the reason of its failure.
-    ///
-    /// # Errors
-    /// When the sample cannot be written.
-    pub(crate) fn record_result(
+    /// Keeps the figures of each subject in a round. If one has failed, the round is void for all.
+    pub(crate) fn record_round<'a>(
         &mut self,
-        suite: &'static str,
-        case: &str,
-        subject: &str,
+        case: (&'static str, &str),
         round: usize,
-        measured: Result<Values>,
+        results: impl IntoIterator<Item = (&'a str, Result<Values>)>,
     ) -> Result<()> {
-        let (values, void) = match measured {
-            Ok(values) => (values, None),
-            Err(error) => (Values::new(), Some(self.say_void(case, round, subject, &error))),
-        };
-        let (case, subject) = (case.to_owned(), subject.to_owned());
-        self.record(Sample { suite, case, subject, round, values, void })
+        let results = Vec::from_iter(results);
+        let void = results
+            .iter()
+            .find_map(|(subject, result)| Some(format!("{subject}: {:#}", result.as_ref().err()?)));
+        if let Some(why) = &void {
+            self.say(&format!("round {} of {} is void: {why}", round + 1, case.1));
+        }
+        results.into_iter().try_for_each(|(subject, result)| {
+            let sample = Sample::new(case, subject, round, result.unwrap_or_default());
+            self.record(Sample { void: void.clone(), ..sample })
+        })
     }
 
-    /// Tell that a subject's failure makes a round void; returns the reason for its samples.
-    pub(crate) fn say_void(
-        &self,
-        case: &str,
-        round: usize,
-        subject: &str,
-        error: &Error,
-    ) -> String {
-        let why = format!("{subject}: {error:#}");
-        self.say(&format!("round {} of {case} is void: {why}", round + 1));
-        why
-    }
-
-    /// Keep a sample. It is void if a client process was stuck.
-    ///
-    /// # Errors
-    /// When it cannot be written.
+    /// Keeps a sample. It is void if a client process was stuck.
     pub(crate) fn record(&mut self, mut sample: Sample) -> Result<()> {
         if sample.had_stuck_clients() {
             sample.void = Some(format!("a client process of {} was stuck", sample.subject));
         }
-        sample.write(&mut self.raw)?;
+        writeln!(self.raw, "{}", serde_json::to_string(&sample)?)?;
         self.samples.push(sample);
         Ok(())
     }
-}
-
-/// What something cost.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Cost {
-    /// CPU of the subject's processes, in seconds.
-    pub cpu_seconds: f64,
-    /// CPU of the whole machine, in seconds: relays and clients as well, and what it takes at rest.
-    pub machine_seconds: f64,
-    /// How long it took, in seconds.
-    pub seconds: f64,
-}
-
-/// Do something and see what it cost a subject.
-///
-/// # Errors
-/// When it fails.
-pub(crate) fn cost_of<T>(tree: &Tree, what: impl FnOnce() -> Result<T>) -> Result<(T, Cost)> {
-    let (cpu, machine, started) = (tree.cpu(), machine_busy(), Instant::now());
-    let result = what()?;
-    let seconds = started.elapsed().as_secs_f64();
-    let cpu_seconds = tree.cpu().saturating_sub(cpu).as_secs_f64();
-    let machine_seconds = machine_busy().saturating_sub(machine).as_secs_f64();
-    Ok((result, Cost { cpu_seconds, machine_seconds, seconds }))
 }
 
 /// A time for people.

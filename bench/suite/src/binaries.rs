@@ -21,9 +21,6 @@ pub(crate) struct Binary<'a> {
 }
 
 /// Writes the record into a run's directory.
-///
-/// # Errors
-/// When a binary cannot be read, or the record cannot be written.
 pub(crate) fn write<'a>(dir: &Path, binaries: impl IntoIterator<Item = Binary<'a>>) -> Result<()> {
     let mut text = String::new();
     for Binary { name, path, commit } in binaries {

@@ -35,9 +35,7 @@ const WITHOUT_NOISE: [&str; 8] = [
 /// A bound, and what was measured.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Verdict {
-    /// Its name.
     pub name: &'static str,
-    /// Its limit.
     pub bound: Bound,
     /// The better figure that is the aim, where the bound only guards against regression.
     pub goal: Option<f64>,
@@ -182,8 +180,8 @@ fn noises(samples: &[Sample]) -> BTreeMap<&'static str, f64> {
     let rounds = BTreeSet::from_iter(samples.iter().map(|sample| sample.round));
     let rounds = Vec::from_iter(rounds.into_iter().map(of_round));
     let range = |parts: &[Vec<(&str, Option<f64>)>], at: usize| {
-        let figures = Vec::from_iter(parts.iter().filter_map(|part| part[at].1));
-        Summary::of(&figures).map_or(0.0, |figures| figures.most - figures.least)
+        let figures = parts.iter().filter_map(|part| part[at].1);
+        Summary::of(figures).map_or(0.0, |figures| figures.most - figures.least)
     };
     let names = halves[0].iter().map(|(name, _)| *name).enumerate();
     let noisy =
@@ -200,14 +198,13 @@ mod tests {
     use crate::subject::Kind;
 
     fn sample(
-        (suite, case): (&'static str, &str),
+        case: (&'static str, &str),
         subject: &str,
         round: usize,
         values: &[(&'static str, f64)],
     ) -> Sample {
         let void = values.iter().any(|(name, _)| *name == STUCK).then(String::new);
-        let values = values.iter().copied().collect();
-        Sample { suite, case: case.to_owned(), subject: subject.to_owned(), round, values, void }
+        Sample { void, ..Sample::new(case, subject, round, values.iter().copied()) }
     }
 
     /// Returns the finding on a bound, if each bound is 1.1.

@@ -1,8 +1,10 @@
 //! The cost of processes, from outside: CPU of whole process trees, memory, the machine's load.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::sync::LazyLock;
+use std::time::{Duration, Instant};
 
+use anyhow::Result;
 use nix::time::{ClockId, clock_getcpuclockid};
 use nix::unistd::Pid;
 
@@ -16,6 +18,35 @@ pub(crate) const FULL_PERCENT: f64 = 85.0;
 pub(crate) struct Tree {
     /// The processes at its top.
     pub roots: Vec<u32>,
+}
+
+/// What something has cost.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Cost {
+    /// CPU of the subject's processes.
+    pub cpu_seconds: f64,
+    /// The use of all CPUs: by relays and clients as well, and what the machine takes at rest.
+    pub machine_percent: f64,
+    /// How long it took.
+    pub seconds: f64,
+}
+
+/// Does something, and returns what it has cost a subject.
+pub(crate) fn cost_of<T>(tree: &Tree, what: impl FnOnce() -> Result<T>) -> Result<(T, Cost)> {
+    let (cpu, machine, started) = (tree.cpu(), machine_busy(), Instant::now());
+    let result = what()?;
+    let seconds = started.elapsed().as_secs_f64();
+    let cpu_seconds = tree.cpu().saturating_sub(cpu).as_secs_f64();
+    let machine_percent = percent_of_machine(machine_busy().saturating_sub(machine), seconds);
+    Ok((result, Cost { cpu_seconds, machine_percent, seconds }))
+}
+
+/// Returns CPU time as a part of what all CPUs have in so many seconds.
+pub(crate) fn percent_of_machine(time: Duration, seconds: f64) -> f64 {
+    // Reading the number takes several files, which a short unit of work should not pay for.
+    static CPUS: LazyLock<usize> =
+        LazyLock::new(|| std::thread::available_parallelism().map_or(1, usize::from));
+    100.0 * time.as_secs_f64() / seconds / *CPUS as f64
 }
 
 impl Tree {
@@ -149,10 +180,16 @@ fn machine_time(columns: &[usize]) -> Duration {
 
 #[cfg(test)]
 mod tests {
-    use std::process::{Command, Stdio};
+    use std::process::Command;
     use std::time::Duration;
 
+    use kit::Program;
+
     use super::{Tree, machine_busy};
+
+    fn sleeper() -> Program {
+        Program::start(Command::new("sleep").arg("60"))
+    }
 
     #[test]
     fn a_busy_process_costs_what_it_takes_and_the_machine_too() {
@@ -168,35 +205,19 @@ mod tests {
 
     #[test]
     fn children_belong_to_the_tree() {
-        let sleeps = Command::new("sleep").arg("60").stdin(Stdio::null()).spawn();
-        let mut child = sleeps.expect("sleep is everywhere");
-        let pids = Tree { roots: vec![std::process::id()] }.pids();
-        child.kill().expect("it runs");
-        child.wait().expect("it ended");
-        assert!(pids.contains(&child.id()));
+        let child = sleeper();
+        assert!(Tree { roots: vec![std::process::id()] }.pids().contains(&child.pid()));
     }
 
     #[test]
     fn a_file_that_two_processes_map_counts_once() {
-        let sleep = || Command::new("sleep").arg("60").stdin(Stdio::null()).spawn();
-        let mut pair = [sleep().expect("it is everywhere"), sleep().expect("it is everywhere")];
-        let ids = [pair[0].id(), pair[1].id()];
-        // They have to have come as far as sleeping.
-        let asleep = |pid: u32| {
-            let wchan = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-            wchan.contains("(sleep) S")
-        };
-        let deadline = std::time::Instant::now() + Duration::from_secs(10);
-        while !ids.iter().all(|pid| asleep(*pid)) && std::time::Instant::now() < deadline {
-            std::thread::yield_now();
-        }
+        let pair = [sleeper(), sleeper()];
+        let ids = pair.each_ref().map(Program::pid);
+        let sleeps = |pid: &u32| kit::read(format!("/proc/{pid}/stat")).contains("(sleep) S");
+        kit::eventually("both sleep", 10, || ids.iter().all(sleeps));
         let one = Tree { roots: vec![ids[0]] }.memory_bytes();
         let anonymous = Tree { roots: vec![ids[0]] }.anonymous_bytes();
         let both = Tree { roots: ids.to_vec() }.memory_bytes();
-        for child in &mut pair {
-            child.kill().expect("it runs");
-            child.wait().expect("it ended");
-        }
         assert!((1..one / 2).contains(&anonymous), "most of it is libc: {anonymous} of {one}");
         assert!(one > 500_000, "libc alone has more: {one}");
         assert!(both > one && both < one * 3 / 2, "{one} and {both}");
@@ -204,9 +225,9 @@ mod tests {
 
     #[test]
     fn what_is_gone_costs_nothing() {
-        let mut child = Command::new("true").spawn().expect("true is everywhere");
-        child.wait().expect("it ends");
-        let tree = Tree { roots: vec![child.id()] };
+        let child = Program::start(&mut Command::new("true"));
+        child.wait(60);
+        let tree = Tree { roots: vec![child.pid()] };
         assert_eq!(tree.cpu(), Duration::ZERO);
         assert_eq!(tree.memory_bytes(), 0);
     }

@@ -3,21 +3,19 @@
 //! The data cores have the first CPU or all but the last, and the far end with its backend has the
 //! last.
 
-use std::io::{BufRead as _, BufReader, Lines, Write as _};
-use std::path::Path;
-use std::process::{Child, ChildStdout, Stdio};
+use std::io::{BufRead as _, BufReader, Lines, PipeReader, PipeWriter, Write as _};
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
 use std::sync::Mutex;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use rustbalance_lab::LabOptions;
-use serde_json::{Value, json};
+use kit::{Config, Lab, LabOptions, Process, Program, Value, json};
 
 use crate::affinity::{Pinned, allowed_cpus};
-use crate::bench::cost_of;
-use crate::cost::Tree;
+use crate::cost::{Cost, Tree, cost_of};
+use crate::ours;
 use crate::sample::Values;
-use crate::site::{Site, WEB};
-use crate::subject::{SINGLE_ONION, Subject};
+use crate::subject::Subject;
 
 /// The length of the public network's time periods.
 const PERIOD_MINUTES: u32 = 1440;
@@ -52,16 +50,22 @@ pub(crate) enum Mode {
     SingleOnion,
 }
 
-/// A running far end.
+/// A service that is ready, with its far end. After an error of any command, the far end has ended.
 pub(crate) struct FarEnd {
+    pub subject: Subject,
+    pub setup: Setup,
+    program: FarProgram,
+}
+
+/// The program `far-end`.
+struct FarProgram {
     /// Keeps it on the last CPU, once it has started.
     pinned: Option<Pinned>,
-    /// Ends with this.
-    child: Child,
-    /// What it prints.
-    answers: Mutex<Lines<BufReader<ChildStdout>>>,
-    /// Its process.
-    pub tree: Tree,
+    tree: Tree,
+    _process: Program,
+    commands: PipeWriter,
+    /// Read without polling, because the time until an answer is measured.
+    answers: Mutex<Lines<BufReader<PipeReader>>>,
 }
 
 impl Setup {
@@ -79,125 +83,82 @@ impl Setup {
         }
     }
 
-    /// Checks the users' circuits in an answer of the far end.
-    ///
-    /// # Errors
-    /// When they have other hops than this setup calls for.
-    pub(crate) fn check_paths(&self, answer: &Value) -> Result<()> {
-        let length = match self.mode {
-            Mode::Full => 5,
-            Mode::SingleOnion => 1,
-        };
-        let hops = length * answer["users"].as_u64().context("the far end counts no users")?;
-        let cgo_hops = if self.has_cgo { hops } else { 0 };
-        ensure!(
-            answer["hops"] == hops && answer["cgo_hops"] == cgo_hops,
-            "the circuits do not fit {self:?}: {answer}"
-        );
-        Ok(())
+    fn config(&self, backend: &str) -> Result<Config> {
+        let mut cores = allowed_cpus()?;
+        cores.truncate(if self.shares_one_cpu { 1 } else { (cores.len() - 1).max(1) });
+        let turbo = format!("[turbo]\nstacks = {}\ncores = {cores:?}", self.stacks);
+        let config = ours::service(backend).instances(self.instances).with(turbo);
+        let config = if self.has_pow { config.service("pow.enabled = true") } else { config };
+        Ok(if self.mode == Mode::SingleOnion { config.single_onion() } else { config })
     }
 }
 
 impl FarEnd {
-    /// Start one, and a service of this `binary` on it that is ready.
-    ///
-    /// # Errors
-    /// When either does not start.
+    /// Starts a far end, and on it a service of the `other` binary or else of the measured one.
     pub(crate) fn start(
-        site: &Site,
+        lab: &Lab,
         name: &str,
-        binary: &Path,
+        other: Option<&Path>,
         setup: Setup,
-    ) -> Result<(FarEnd, Subject)> {
-        let extra = setup.parameters.iter().map(|&(name, value)| (name.to_owned(), value));
-        let options = LabOptions { extra_params: extra.collect(), ..LabOptions::default() };
-        let parameters = rustbalance_lab::consensus_params(&options, PERIOD_MINUTES);
-        let program = site.program("far-end")?;
-        let mut command = site.lab.command(program.to_str().context("it is not UTF-8")?);
-        command.args(setup.has_cgo.then_some("--cgo")).args([setup.relays.to_string(), parameters]);
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
-        let answers = BufReader::new(child.stdout.take().context("it is piped")?).lines().into();
-        let mut far =
-            FarEnd { pinned: None, tree: Tree { roots: vec![child.id()] }, child, answers };
-        let network = far.answer()?;
-
-        let mut cores = allowed_cpus()?;
-        far.pinned = Some(Pinned::to(&far.tree, *cores.last().context("there is no CPU")?)?);
-        cores.truncate(if setup.shares_one_cpu { 1 } else { (cores.len() - 1).max(1) });
-        let tables = format!(
-            "[[service]]\nname = \"main\"\n[[service.port]]\nvirtual = {WEB}\nbackends = [{}]\n\
-             {}[turbo]\ninstances = {}\nstacks = {}\ncores = {cores:?}\n{}{}",
-            network["backend"],
-            if setup.has_pow { "[service.pow]\nenabled = true\n" } else { "" },
-            setup.instances,
-            setup.stacks,
-            match setup.mode {
-                Mode::Full => "",
-                Mode::SingleOnion => SINGLE_ONION,
-            },
-            network["arti"].as_str().context("the far end names no network")?,
-        );
-        Ok((far, Subject::with_tables(name, site, binary, &tables)?))
+    ) -> Result<FarEnd> {
+        let mut program = FarProgram::start(lab, setup)?;
+        let network = program.answer()?;
+        let last_cpu = *allowed_cpus()?.last().context("there is no CPU")?;
+        program.pinned = Some(Pinned::to(&program.tree, last_cpu)?);
+        let text = |name: &str| network[name].as_str().context("the far end names no network");
+        let config = setup.config(text("backend")?)?.network(text("arti")?);
+        let config = config.binary(other.unwrap_or(kit::binary().as_ref()));
+        let subject = Subject::of(name, vec![ours::start(&config, lab, &ours::place(lab))?]);
+        Ok(FarEnd { subject, setup, program })
     }
 
-    /// New users meet the subject at the first `relays` relays in turn, fetch a page, and stay.
-    ///
-    /// # Errors
-    /// When one of them fails. The far end has ended then, as after each error here.
-    pub(crate) fn join(&self, subject: &Subject, users: usize, relays: usize) -> Result<Value> {
-        self.ask(&json!({ "join": { "onion": subject.onion, "users": users, "relays": relays } }))
+    /// Returns the service's process.
+    pub(crate) fn service(&self) -> &Process {
+        &self.subject.processes[0]
     }
 
-    /// The same in an open loop, at a set rate.
-    ///
-    /// # Errors
-    /// When a user that has met the subject fails.
-    pub(crate) fn offer(
-        &self,
-        subject: &Subject,
-        users: usize,
-        relays: usize,
-        per_second: u32,
-    ) -> Result<Value> {
-        self.ask(&json!({ "offer": {
-            "onion": subject.onion, "users": users, "relays": relays, "per_second": per_second,
-        } }))
+    /// Gives a command, and waits for its answer.
+    pub(crate) fn ask(&self, command: &str, fields: &Value) -> Result<Value> {
+        // Where it has ended, its last line tells why.
+        let _ = writeln!(&self.program.commands, "{}", json!({ command: fields }));
+        self.program.answer()
     }
 
-    /// Floods the subject by this `plan`.
-    ///
-    /// # Errors
-    /// When a user that has met the subject fails.
-    pub(crate) fn flood(&self, subject: &Subject, mut plan: Value) -> Result<Value> {
-        plan["onion"] = json!(subject.onion);
-        self.ask(&json!({ "flood": plan }))
+    /// Gives a command that brings new users to the service: `join`, `offer` or `flood`.
+    pub(crate) fn send(&self, command: &str, mut fields: Value) -> Result<Value> {
+        fields["onion"] = json!(self.subject.onion);
+        self.ask(command, &fields)
     }
 
-    /// Returns the time of one X25519 agreement, in microseconds, measured now.
-    ///
-    /// # Errors
-    /// When the far end has ended.
-    pub(crate) fn agreement_us(&self) -> Result<f64> {
-        let answer = self.ask(&json!({ "agreement": { "ms": 400 } }))?;
-        answer["us"].as_f64().context("the far end names no time")
+    /// New users meet the service at the first `relays` relays in turn, fetch a page, and stay.
+    pub(crate) fn join(&self, users: usize, relays: usize) -> Result<Value> {
+        self.send("join", json!({ "users": users, "relays": relays }))
     }
 
-    /// Returns the figures of a `command` that moves so many bytes in all.
-    ///
-    /// # Errors
-    /// When a user fails.
-    pub(crate) fn cost_of_bytes(
-        &self,
-        subject: &Subject,
-        command: &Value,
-        bytes: usize,
-    ) -> Result<Values> {
-        let ((answer, cost), own) =
-            cost_of(&self.tree, || cost_of(&subject.tree, || self.ask(command)))?;
-        ensure!(answer["bytes"] == bytes, "the far end has checked too little: {answer}");
+    /// As [`FarEnd::join`]. Their circuits must have the hops that the setup calls for.
+    pub(crate) fn join_and_check_paths(&self, users: usize, relays: usize) -> Result<()> {
+        let (answer, setup) = (self.join(users, relays)?, self.setup);
+        let hops = number(&answer, "users")? as u64 * if setup.mode == Mode::Full { 5 } else { 1 };
+        let cgo_hops = if setup.has_cgo { hops } else { 0 };
+        let do_fit = answer["hops"] == hops && answer["cgo_hops"] == cgo_hops;
+        ensure!(do_fit, "the circuits do not fit {setup:?}: {answer}");
+        Ok(())
+    }
+
+    /// Has each of the first `users` move `bytes` by a `command`: `fetch`, `upload` or their like.
+    pub(crate) fn transfer(&self, command: &str, mut fields: Value) -> Result<Value> {
+        fields["first"] = json!(0);
+        let bytes = number(&fields, "users")? * number(&fields, "bytes")?;
+        let answer = self.ask(command, &fields)?;
+        ensure!(answer["bytes"] == bytes as u64, "the far end has checked too little: {answer}");
+        Ok(answer)
+    }
+
+    /// Returns the figures of a [`FarEnd::transfer`].
+    pub(crate) fn cost_of_bytes(&self, command: &str, fields: Value) -> Result<Values> {
+        let (answer, cost, own) = self.costs_of(|| self.transfer(command, fields))?;
         // Without the time in which the far end seals an upload.
-        let seconds = answer["seconds"].as_f64().context("the far end names no time")?;
-        let bytes = bytes as f64;
+        let (seconds, bytes) = (number(&answer, "seconds")?, number(&answer, "bytes")?);
         Ok(Values::from([
             ("cpu_ns_per_byte", cost.cpu_seconds * 1e9 / bytes),
             ("far_end_ns_per_byte", own.cpu_seconds * 1e9 / bytes),
@@ -206,61 +167,69 @@ impl FarEnd {
         ]))
     }
 
-    /// Each of `users` users from `first` on fetches `bytes`.
-    ///
-    /// # Errors
-    /// When one of them fails.
-    pub(crate) fn fetch(&self, first: usize, users: usize, bytes: usize) -> Result<Value> {
-        let answer =
-            self.ask(&json!({ "fetch": { "first": first, "users": users, "bytes": bytes } }))?;
-        ensure!(answer["bytes"] == users * bytes, "the far end has checked too little: {answer}");
-        Ok(answer)
+    /// Runs a command. Returns its answer, its cost for the service, and that for the far end.
+    pub(crate) fn costs_of(
+        &self,
+        command: impl FnOnce() -> Result<Value>,
+    ) -> Result<(Value, Cost, Cost)> {
+        let ((answer, cost), own) =
+            cost_of(&self.program.tree, || cost_of(&self.subject.tree, command))?;
+        Ok((answer, cost, own))
     }
 
-    /// All but the first `keep` users leave; returns when the subject has closed their circuits.
-    ///
-    /// # Errors
-    /// When it has not within a minute.
-    pub(crate) fn leave(&self, site: &Site, subject: &Subject, keep: usize) -> Result<()> {
-        self.ask(&json!({ "leave": { "keep": keep } }))?;
-        rustbalance_lab::wait_until("the circuits close", 60, || {
-            let status = subject.status(site, 0).ok()?;
+    /// All but the first `keep` users leave. Returns when the service has closed their circuits.
+    pub(crate) fn leave(&self, keep: usize) -> Result<()> {
+        self.ask("leave", &json!({ "keep": keep }))?;
+        kit::wait_until("the circuits close", 60, || {
+            let status = self.service().try_status()?;
             let instances = status["services"][0]["instances"].as_array()?.iter();
             let open: u64 = instances.filter_map(|one| one["rendezvous_open"].as_u64()).sum();
             (open == keep as u64).then_some(())
         })
     }
 
-    /// The floor of a byte's cost in single onion mode and its parts, in ns, measured now.
-    ///
-    /// # Errors
-    /// When the far end has ended.
+    /// Returns the time of one X25519 agreement, in microseconds, measured now.
+    pub(crate) fn agreement_us(&self) -> Result<f64> {
+        number(&self.ask("agreement", &json!({ "ms": 400 }))?, "us")
+    }
+
+    /// Returns the floor of a byte's cost in single onion mode and its parts, in ns, measured now.
     pub(crate) fn floor(&self) -> Result<Values> {
-        let answer = self.ask(&json!({ "floor": { "ms": 50 } }))?;
-        let part = |name: &str| answer[name].as_f64().context("the far end is of an older commit");
+        let answer = self.ask("floor", &json!({ "ms": 50 }))?;
         Ok(Values::from([
-            ("floor_ns_per_byte", part("ns_per_byte")?),
-            ("floor_cells_ns_per_byte", part("cells")?),
-            ("floor_tls_ns_per_byte", part("tls")?),
-            ("floor_sockets_ns_per_byte", part("sockets")?),
+            ("floor_ns_per_byte", number(&answer, "ns_per_byte")?),
+            ("floor_cells_ns_per_byte", number(&answer, "cells")?),
+            ("floor_tls_ns_per_byte", number(&answer, "tls")?),
+            ("floor_sockets_ns_per_byte", number(&answer, "sockets")?),
         ]))
     }
+}
 
-    /// Give a command, and wait for its answer.
-    ///
-    /// # Errors
-    /// When a user fails.
-    pub(crate) fn ask(&self, command: &Value) -> Result<Value> {
-        // Where it has ended, its last line tells why.
-        let _ = writeln!(self.child.stdin.as_ref().context("it is piped")?, "{command}");
-        self.answer()
+impl AsRef<Subject> for FarEnd {
+    fn as_ref(&self) -> &Subject {
+        &self.subject
+    }
+}
+
+impl FarProgram {
+    fn start(lab: &Lab, setup: Setup) -> Result<FarProgram> {
+        let extra = setup.parameters.iter().map(|&(name, value)| (name.to_owned(), value));
+        let options = LabOptions { extra_params: extra.collect(), ..LabOptions::default() };
+        let parameters = rustbalance_lab::consensus_params(&options, PERIOD_MINUTES);
+        let mut command = lab.command(&program()?.to_string_lossy());
+        command.args(setup.has_cgo.then_some("--cgo")).args([setup.relays.to_string(), parameters]);
+        let ((input, commands), (answers, output)) = (std::io::pipe()?, std::io::pipe()?);
+        let process = Program::start_with(command.stdin(input), |command| {
+            command.stdout(output).stderr(Stdio::inherit());
+        });
+        let tree = Tree { roots: vec![process.pid()] };
+        let answers = Mutex::new(BufReader::new(answers).lines());
+        Ok(FarProgram { pinned: None, tree, _process: process, commands, answers })
     }
 
-    /// Its next line.
     fn answer(&self) -> Result<Value> {
         let mut answers = self.answers.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-        let line = answers.next().context("the far end has ended")??;
-        let answer: Value = line.parse()?;
+        let answer: Value = answers.next().context("the far end has ended")??.parse()?;
         if let Some(error) = answer["error"].as_str() {
             bail!("the far end: {error}");
         }
@@ -268,10 +237,20 @@ impl FarEnd {
     }
 }
 
-impl Drop for FarEnd {
-    fn drop(&mut self) {
-        self.pinned = None;
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
+/// Finds the far end: beside the rustbalance binary, or where `bench/run` builds it.
+pub(crate) fn program() -> Result<PathBuf> {
+    let beside = Path::new(kit::binary()).with_file_name("far-end");
+    let found = [beside, "target/release/far-end".into()].into_iter().find(|path| path.exists());
+    found
+        .context("there is no far-end: cargo build --release -p rustbalance -p rustbalance-far-end")
+}
+
+/// Returns a number of an answer or of a status.
+pub(crate) fn number(answer: &Value, name: &str) -> Result<f64> {
+    answer[name].as_f64().with_context(|| format!("the answer has no {name}"))
+}
+
+/// Returns those of these figures that an answer has.
+pub(crate) fn figures_of(answer: &Value, names: &[&'static str]) -> Values {
+    names.iter().filter_map(|name| Some((*name, answer[*name].as_f64()?))).collect()
 }

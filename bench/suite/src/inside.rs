@@ -1,26 +1,8 @@
-//! The view inside a RustBalance process: its own status, and the CPU of its threads.
+//! The CPU of the threads inside a RustBalance process.
 
-use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
-use serde_json::Value;
-
 use crate::sample::Values;
-
-/// The status of the process that runs with this configuration.
-///
-/// # Errors
-/// When it does not answer.
-pub(crate) fn status(rustbalance: &Path, config: &Path) -> Result<Value> {
-    let output = std::process::Command::new(rustbalance)
-        .args(["status", "--json", "--config"])
-        .arg(config)
-        .output()
-        .context("cannot run rustbalance status")?;
-    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    Ok(serde_json::from_slice(&output.stdout)?)
-}
 
 /// The CPU time that the threads of a process have used so far.
 #[derive(Clone, Copy, Debug, Default)]

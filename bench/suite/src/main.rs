@@ -8,18 +8,24 @@ mod affinity;
 mod bench;
 mod binaries;
 mod bounds;
+mod browsers;
 mod cost;
 mod far_end;
 mod inside;
+mod ours;
 mod plane;
 mod plot;
+mod processes;
+mod recipe;
 mod report;
 mod sample;
 mod selection;
 mod site;
 mod subject;
 mod suites;
+mod threads;
 mod turns;
+mod web;
 mod windows;
 
 use std::path::{Path, PathBuf};
@@ -27,11 +33,12 @@ use std::process::ExitCode;
 
 use anyhow::{Context as _, Result};
 use clap::Parser;
-use rustbalance_lab::{Lab, LabOptions};
+use kit::{Lab, LabOptions};
 
-use self::bench::{Bench, HOST, Level};
+use self::bench::{Bench, HOST, Inputs, Level};
 use self::binaries::Binary;
 use self::bounds::BoundFinding;
+use self::sample::Sample;
 use self::selection::{Cases, Suite};
 use self::site::Site;
 use self::subject::{Kind, OTHER};
@@ -162,7 +169,7 @@ fn run(arguments: &Arguments) -> Result<bool> {
     let level = arguments.level();
     if let Some(dir) = &arguments.report {
         let samples = sample::read(&dir.join("raw.jsonl"))?;
-        return report(dir, report::Run { samples: &samples, level });
+        return report(dir, &samples, level);
     }
     let Some(out) = &arguments.out else { anyhow::bail!("name a directory with --out") };
     let suites = Suite::chosen(&arguments.suites, arguments.long);
@@ -170,6 +177,7 @@ fn run(arguments: &Arguments) -> Result<bool> {
     let absolute = |file: &PathBuf| {
         std::fs::canonicalize(file).with_context(|| format!("there is no {}", file.display()))
     };
+    kit::use_binary(&absolute(&arguments.rustbalance)?);
     let other = arguments.other.as_ref().map(absolute).transpose()?;
     std::fs::create_dir(out).with_context(|| format!("cannot make {}", out.display()))?;
     let commit = arguments.commit.as_deref();
@@ -177,8 +185,7 @@ fn run(arguments: &Arguments) -> Result<bool> {
     let commit = arguments.other_commit.as_deref();
     let second = other.as_deref().map(|path| Binary { name: OTHER, path, commit });
     binaries::write(out, [own].into_iter().chain(second))?;
-    let site =
-        Site::start(Lab::shared_or(LabOptions::hourly())?, level, &arguments.rustbalance, "")?;
+    let site = Site::start(Lab::shared_or(LabOptions::hourly())?, level, "")?;
     let steps = suites.iter().map(|suite| arguments.steps_of(*suite, &cases)).sum();
     let mut bench = Bench::new(site, level, &out.join("raw.jsonl"), steps)?;
     let mut has_failed = false;
@@ -195,7 +202,7 @@ fn run(arguments: &Arguments) -> Result<bool> {
     // the client processes is exempt, since a time decides it.
     let mut void = bench.samples.iter().filter(|sample| sample.void.is_some());
     has_failed |= level == Level::Smoke && void.any(|sample| !sample.had_stuck_clients());
-    let is_none_missed = report(out, report::Run { samples: &bench.samples, level })?;
+    let is_none_missed = report(out, &bench.samples, level)?;
     Ok(!has_failed && (is_none_missed || !arguments.check))
 }
 
@@ -209,20 +216,17 @@ fn run_suite(
     let level = bench.level;
     let rounds = arguments.rounds_of(suite);
     let kinds = kinds(level, arguments.epoll, other);
-    let binary = bench.site.rustbalance.clone();
-    let record = &mut |sample| bench.record(sample);
+    let logs = arguments.steady.logs.as_deref();
+    let inputs = Inputs { level, rounds: arguments.rounds, other, logs };
+    if suite.needs_namespaces() && !nix::unistd::geteuid().is_root() {
+        bench.say(&format!("{} is left out: a network namespace needs root", suite.name()));
+        return Ok(());
+    }
     match suite {
-        Suite::Far => far::run(level, arguments.rounds, (&binary, other), record),
-        Suite::Rough => rough::run(level, &arguments.steady, &binary, record),
-        Suite::Turbo => {
-            let draws = (arguments.rounds, arguments.steady.seed);
-            turbo::run(level, &arguments.turbo, draws, (&binary, other), record)
-        }
-        Suite::Crowd => {
-            let logs = arguments.steady.logs.as_deref();
-            let inputs = crowd::Inputs { level, binary: &binary, other, logs };
-            crowd::run(&arguments.crowd, inputs, arguments.rounds.unwrap_or(1), record)
-        }
+        Suite::Far => far::run(bench, inputs),
+        Suite::Rough => rough::run(bench, &arguments.steady),
+        Suite::Turbo => turbo::run(bench, &arguments.turbo, inputs, arguments.steady.seed),
+        Suite::Crowd => crowd::run(bench, &arguments.crowd, inputs),
         Suite::Bytes => bytes::run(bench, &kinds, rounds),
         Suite::Rendezvous => rendezvous::run(bench, &kinds, rounds),
         Suite::Wire => wire::run(bench, rounds),
@@ -233,13 +237,7 @@ fn run_suite(
         Suite::Plane => suites::plane::run(bench),
         Suite::Moves => moves::run(bench, rounds),
         Suite::Steady => steady::run(bench, &arguments.steady, &cases.steady, arguments.rounds),
-        Suite::OnionBackend => {
-            let (cases, logs) = (&cases.onion_backend, arguments.steady.logs.as_deref());
-            onion_backend::run(
-                bench,
-                onion_backend::Inputs { cases, rounds: arguments.rounds, other, logs },
-            )
-        }
+        Suite::OnionBackend => onion_backend::run(bench, &cases.onion_backend, inputs),
         Suite::Builds => builds::run(bench, rounds, other),
     }
 }
@@ -262,22 +260,17 @@ fn kinds(level: Level, epoll: bool, other: Option<&Path>) -> Vec<Kind> {
 }
 
 /// Write the report of a run, and show its first page. Returns whether no bound is missed.
-fn report(dir: &Path, run: report::Run<'_>) -> Result<bool> {
+fn report(dir: &Path, samples: &[Sample], level: Level) -> Result<bool> {
     // A suite that has measured nothing is known by the sample of its steal time.
-    let names = run
-        .samples
-        .iter()
-        .map(|sample| if sample.suite == HOST.0 { &sample.subject } else { sample.suite });
-    let verdicts = match run.level {
+    let names =
+        samples.iter().map(|one| if one.suite == HOST.0 { &one.subject } else { one.suite });
+    let verdicts = match level {
         Level::Smoke => Vec::new(),
-        _ => {
-            let bounds = bounds::read(Path::new(bounds::FILE))?;
-            bounds::check(run.samples, &Vec::from_iter(names), &bounds)?
-        }
+        _ => bounds::check(samples, &Vec::from_iter(names), &bounds::read(bounds::FILE.as_ref())?)?,
     };
     let arguments = std::env::args().skip(1).collect::<Vec<_>>().join(" ");
     let command = report::command_of(dir).unwrap_or_else(|| format!("bench/run {arguments}"));
-    let text = report::write(dir, run, &verdicts, command.trim())?;
+    let text = report::write(dir, samples, level, &verdicts, command.trim())?;
     let page = text.split("\n## Every figure").next().unwrap_or_default();
     println!("{page}\nreport: {}", dir.join("README.md").display());
     Ok(verdicts.iter().all(|verdict| verdict.finding != BoundFinding::Missed))

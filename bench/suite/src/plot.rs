@@ -4,10 +4,11 @@
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use anyhow::{Result, anyhow};
+use anyhow::Result;
+use plotters::coord::Shift;
 use plotters::prelude::{
-    ChartBuilder, Circle, Color as _, IntoDrawingArea as _, IntoFont as _, PathElement, RGBColor,
-    Rectangle, SVGBackend, SeriesLabelPosition, Text, WHITE,
+    ChartBuilder, Circle, Color as _, DrawingArea, IntoDrawingArea as _, IntoFont as _,
+    PathElement, RGBColor, Rectangle, SVGBackend, SeriesLabelPosition, Text, WHITE,
 };
 
 use crate::sample::Summary;
@@ -54,9 +55,6 @@ const COLOURS: [RGBColor; 7] = [
 ];
 
 /// Draw bars; `names` are the series.
-///
-/// # Errors
-/// When the files cannot be written.
 pub(crate) fn bars(
     path: &Path,
     title: &str,
@@ -64,15 +62,47 @@ pub(crate) fn bars(
     names: &[String],
     bars: &[Bar],
 ) -> Result<()> {
-    draw(path, title, unit, names, bars).map_err(|error| anyhow!("cannot draw: {error}"))?;
-    convert(path);
-    Ok(())
+    let top = bars.iter().map(|bar| bar.summary.most).fold(0.0, f64::max).max(f64::MIN_POSITIVE);
+    // The legend stands above the bars.
+    let headroom = 1.2 + 0.1 * names.len() as f64;
+    let area = begin(path, SIZE)?;
+    let mut chart = ChartBuilder::on(&area)
+        .caption(title, ("sans-serif", 20).into_font())
+        .margin(12)
+        .x_label_area_size(36)
+        .y_label_area_size(64)
+        .build_cartesian_2d(0.0..bars.len() as f64, 0.0..top * headroom)?;
+    chart.configure_mesh().disable_x_mesh().disable_x_axis().y_desc(unit).draw()?;
+    for (series, name) in names.iter().enumerate() {
+        let colour = COLOURS[series % COLOURS.len()];
+        let own = bars.iter().enumerate().filter(|(_, bar)| bar.series == series);
+        if own.clone().next().is_none() {
+            continue;
+        }
+        let boxes = own.clone().map(|(at, bar)| {
+            let (left, right) = (at as f64 + 0.15, at as f64 + 0.85);
+            Rectangle::new([(left, 0.0), (right, bar.summary.median)], colour.filled())
+        });
+        chart.draw_series(boxes)?.label(name.clone()).legend(move |at| swatch(at, 5, colour));
+        let whiskers = own.map(|(at, bar)| {
+            let middle = at as f64 + 0.5;
+            let ends = vec![(middle, bar.summary.least), (middle, bar.summary.most)];
+            PathElement::new(ends, RGBColor(0, 0, 0).stroke_width(2))
+        });
+        chart.draw_series(whiskers)?;
+    }
+    let decimals = if top < 100.0 { 3 } else { 0 };
+    let labels = bars.iter().enumerate().map(|(at, bar)| {
+        let value = format!("{} {:.decimals$}", bar.label, bar.summary.median);
+        Text::new(value, (at as f64 + 0.1, bar.summary.most + top * 0.02), ("sans-serif", 12))
+    });
+    chart.draw_series(labels)?;
+    let mut legend = chart.configure_series_labels();
+    legend.position(SeriesLabelPosition::UpperLeft).border_style(RGBColor(160, 160, 160)).draw()?;
+    finish(&area, path)
 }
 
 /// Draw a row for each label: three counts, from good to bad, and a bar of their shares.
-///
-/// # Errors
-/// When the files cannot be written.
 pub(crate) fn shares(path: &Path, names: [&str; 3], rows: &[(String, [f64; 3])]) -> Result<()> {
     const ROW: i32 = 22;
     const BAR_LEFT: f64 = 330.0;
@@ -80,8 +110,7 @@ pub(crate) fn shares(path: &Path, names: [&str; 3], rows: &[(String, [f64; 3])])
     const COLUMNS: [i32; 3] = [705, 780, 840];
     let colours = [COLOURS[4], COLOURS[1], RGBColor(0, 0, 0)];
     let height = ROW.unsigned_abs() * u32::try_from(rows.len() + 2)?;
-    let area = SVGBackend::new(path, (SIZE.0, height)).into_drawing_area();
-    area.fill(&WHITE)?;
+    let area = begin(path, (SIZE.0, height))?;
     let write = |text: &str, x, y| area.draw(&Text::new(text, (x, y + 3), ("sans-serif", 15)));
     let fill = |left, right, y, colour: RGBColor| {
         area.draw(&Rectangle::new([(left, y), (right, y + ROW - 6)], colour.filled()))
@@ -103,21 +132,15 @@ pub(crate) fn shares(path: &Path, names: [&str; 3], rows: &[(String, [f64; 3])])
             }
         }
     }
-    area.present()?;
-    convert(path);
-    Ok(())
+    finish(&area, path)
 }
 
 /// Draw panels below each other, for slices of so many minutes. `shaded` has an entry for each
 /// slice, and says whether its background is grey.
-///
-/// # Errors
-/// When the files cannot be written.
 pub(crate) fn timeline(path: &Path, minutes: f64, shaded: &[bool], panels: &[Panel]) -> Result<()> {
     const PANEL_HEIGHT: u32 = 150;
     let height = PANEL_HEIGHT * u32::try_from(panels.len())?;
-    let area = SVGBackend::new(path, (SIZE.0, height)).into_drawing_area();
-    area.fill(&WHITE)?;
+    let area = begin(path, (SIZE.0, height))?;
     let minute = |slice: usize| minutes * slice as f64;
     for (panel, part) in panels.iter().zip(area.split_evenly((panels.len(), 1))) {
         let values = panel.series.iter().flat_map(|(_, values)| values.iter().copied());
@@ -143,30 +166,22 @@ pub(crate) fn timeline(path: &Path, minutes: f64, shaded: &[bool], panels: &[Pan
             chart
                 .draw_series([PathElement::new(points, colour.stroke_width(width))])?
                 .label(*name)
-                .legend(move |(x, y)| {
-                    Rectangle::new([(x, y - 2), (x + 12, y + 2)], colour.filled())
-                });
+                .legend(move |at| swatch(at, 2, colour));
         }
         chart.configure_series_labels().draw()?;
     }
-    area.present()?;
-    convert(path);
-    Ok(())
+    finish(&area, path)
 }
 
 /// Draw panels side by side, each with the grey line `ideal` behind its curves. `units` name the
 /// horizontal and the vertical axis.
-///
-/// # Errors
-/// When the files cannot be written.
 pub(crate) fn curves(
     path: &Path,
     units: [&str; 2],
     ideal: &[(f64, f64)],
     panels: &[Curves],
 ) -> Result<()> {
-    let area = SVGBackend::new(path, SIZE).into_drawing_area();
-    area.fill(&WHITE)?;
+    let area = begin(path, SIZE)?;
     let right = 1.05 * ideal.iter().map(|(load, _)| *load).fold(1.0, f64::max);
     for (panel, part) in panels.iter().zip(area.split_evenly((1, panels.len()))) {
         let mut chart = ChartBuilder::on(&part)
@@ -186,19 +201,28 @@ pub(crate) fn curves(
             chart
                 .draw_series([PathElement::new(points.clone(), colour.stroke_width(2))])?
                 .label(*name)
-                .legend(move |(x, y)| {
-                    Rectangle::new([(x, y - 2), (x + 12, y + 2)], colour.filled())
-                });
+                .legend(move |at| swatch(at, 2, colour));
         }
         chart.configure_series_labels().position(SeriesLabelPosition::UpperRight).draw()?;
     }
-    area.present()?;
-    convert(path);
-    Ok(())
+    finish(&area, path)
 }
 
-/// Write a PNG beside an SVG.
-fn convert(path: &Path) {
+/// Returns the mark of a series in a legend, which reaches so far above and below its place.
+fn swatch((x, y): (i32, i32), reach: i32, colour: RGBColor) -> Rectangle<(i32, i32)> {
+    Rectangle::new([(x, y - reach), (x + 12, y + reach)], colour.filled())
+}
+
+/// Returns a white picture.
+fn begin(path: &Path, size: (u32, u32)) -> Result<DrawingArea<SVGBackend<'_>, Shift>> {
+    let area = SVGBackend::new(path, size).into_drawing_area();
+    area.fill(&WHITE)?;
+    Ok(area)
+}
+
+/// Writes the SVG, and a PNG beside it.
+fn finish(area: &DrawingArea<SVGBackend<'_>, Shift>, path: &Path) -> Result<()> {
+    area.present()?;
     // Without the program there is the SVG alone.
     let _ = Command::new("rsvg-convert")
         .arg("--output")
@@ -207,58 +231,6 @@ fn convert(path: &Path) {
         .stdin(Stdio::null())
         .stderr(Stdio::null())
         .status();
-}
-
-/// See [`bars`].
-fn draw(
-    path: &Path,
-    title: &str,
-    unit: &str,
-    names: &[String],
-    bars: &[Bar],
-) -> Result<(), Box<dyn std::error::Error>> {
-    let top = bars.iter().map(|bar| bar.summary.most).fold(0.0, f64::max).max(f64::MIN_POSITIVE);
-    // The legend stands above the bars.
-    let headroom = 1.2 + 0.1 * names.len() as f64;
-    let area = SVGBackend::new(path, SIZE).into_drawing_area();
-    area.fill(&WHITE)?;
-    let mut chart = ChartBuilder::on(&area)
-        .caption(title, ("sans-serif", 20).into_font())
-        .margin(12)
-        .x_label_area_size(36)
-        .y_label_area_size(64)
-        .build_cartesian_2d(0.0..bars.len() as f64, 0.0..top * headroom)?;
-    chart.configure_mesh().disable_x_mesh().disable_x_axis().y_desc(unit).draw()?;
-    for (series, name) in names.iter().enumerate() {
-        let colour = COLOURS[series % COLOURS.len()];
-        let own = bars.iter().enumerate().filter(|(_, bar)| bar.series == series);
-        if own.clone().next().is_none() {
-            continue;
-        }
-        let boxes = own.clone().map(|(at, bar)| {
-            let (left, right) = (at as f64 + 0.15, at as f64 + 0.85);
-            Rectangle::new([(left, 0.0), (right, bar.summary.median)], colour.filled())
-        });
-        chart
-            .draw_series(boxes)?
-            .label(name.clone())
-            .legend(move |(x, y)| Rectangle::new([(x, y - 5), (x + 12, y + 5)], colour.filled()));
-        let whiskers = own.map(|(at, bar)| {
-            let middle = at as f64 + 0.5;
-            let ends = vec![(middle, bar.summary.least), (middle, bar.summary.most)];
-            PathElement::new(ends, RGBColor(0, 0, 0).stroke_width(2))
-        });
-        chart.draw_series(whiskers)?;
-    }
-    let decimals = if top < 100.0 { 3 } else { 0 };
-    let labels = bars.iter().enumerate().map(|(at, bar)| {
-        let value = format!("{} {:.decimals$}", bar.label, bar.summary.median);
-        Text::new(value, (at as f64 + 0.1, bar.summary.most + top * 0.02), ("sans-serif", 12))
-    });
-    chart.draw_series(labels)?;
-    let mut legend = chart.configure_series_labels();
-    legend.position(SeriesLabelPosition::UpperLeft).border_style(RGBColor(160, 160, 160)).draw()?;
-    area.present()?;
     Ok(())
 }
 
@@ -269,16 +241,11 @@ mod tests {
 
     #[test]
     fn a_picture_shows_names_and_values() {
-        let dir = std::env::temp_dir().join(format!("rustbalance-plot-{}", std::process::id()));
-        std::fs::create_dir_all(&dir).expect("it can be made");
+        let place = kit::Place::new();
         let summary = Summary { median: 21.5, least: 20.0, most: 23.0, count: 5 };
         let bar = Bar { label: "4".to_owned(), series: 0, summary };
-        let path = dir.join("one.svg");
+        let path = place.path("one.svg");
         bars(&path, "a title", "ns", &["C tor".to_owned()], &[bar]).expect("it is drawn");
-        let svg = std::fs::read_to_string(&path).expect("it is there");
-        for word in ["a title", "C tor", "21.500"] {
-            assert!(svg.contains(word), "{word} is not in {svg}");
-        }
-        std::fs::remove_dir_all(dir).expect("it was made");
+        kit::assert_has(&kit::read(path), &["a title", "C tor", "21.500"]);
     }
 }

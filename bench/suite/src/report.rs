@@ -11,40 +11,28 @@ use crate::bench::{AGAIN, C_TOR, C_TORS, HOST, Level, STEAL};
 use crate::binaries;
 use crate::bounds::{BoundFinding, Verdict};
 use crate::plot::{self, Bar};
-use crate::sample::{Sample, Summary, paired_ratio, summary};
+use crate::sample::{Sample, Summary, median, of_case, paired_ratio, summary};
 use crate::subject::Kind;
 use crate::suites::{
     builds, bytes, crowd, far, memory, onion_backend, rendezvous, rough, scale, steady, turbo, wire,
 };
 
-/// What a report is made of.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Run<'a> {
-    /// All that was measured.
-    pub samples: &'a [Sample],
-    /// How thorough it was.
-    pub level: Level,
-}
-
 /// Write `README.md` and the pictures into the run's directory; gives the text.
-///
-/// # Errors
-/// When a file cannot be written.
 pub(crate) fn write(
     dir: &Path,
-    run: Run<'_>,
+    samples: &[Sample],
+    level: Level,
     verdicts: &[Verdict],
     command: &str,
 ) -> Result<String> {
-    let samples = run.samples;
     let mut text = format!("# {}\n\n`{command}`\n\n", title(dir));
     text.push_str(&machine());
     text.push_str(&steal(samples));
     text.push_str(&binaries::report(dir));
-    if run.level == Level::Smoke {
+    if level == Level::Smoke {
         text.push_str("\n**A smoke run: it shows that the suites work and measures nothing.**\n");
     }
-    text.push_str(&first_page(run));
+    text.push_str(&first_page(samples));
     if !verdicts.is_empty() {
         text.push_str("\n## Bounds\n");
         text.push_str(&bounds(verdicts));
@@ -61,7 +49,7 @@ pub(crate) fn write(
     text.push_str("\n## Every figure\n\nMedian (least to most) of the rounds that count.\n");
     text.push_str(&tables(samples));
     text.push_str(&void(samples));
-    pictures(dir, run, &mut text)?;
+    pictures(dir, samples, &mut text)?;
     std::fs::write(dir.join("README.md"), &text)?;
     Ok(text)
 }
@@ -112,6 +100,16 @@ fn steal(samples: &[Sample]) -> String {
     })
 }
 
+/// Returns a heading with the `text` that follows it, and a table; nothing if that has no rows.
+pub(crate) fn section(text: &str, head: &str, rows: &str) -> String {
+    if rows.is_empty() { String::new() } else { format!("\n## {text}\n{}", table(head, rows)) }
+}
+
+/// Returns a figure with two decimals, or a dash.
+pub(crate) fn or_dash(figure: Option<f64>) -> String {
+    figure.map_or("-".to_owned(), |figure| format!("{figure:.2}"))
+}
+
 /// Returns a table after an empty line, or an empty text if there are no rows.
 fn table(head: &str, rows: &str) -> String {
     if rows.is_empty() {
@@ -122,8 +120,7 @@ fn table(head: &str, rows: &str) -> String {
 }
 
 /// The main figures beside C tor's; empty if the run has none of their suites.
-fn first_page(run: Run<'_>) -> String {
-    let samples = run.samples;
+fn first_page(samples: &[Sample]) -> String {
     let ours = Kind::DEFAULT.name();
     let again = format!("{ours}{AGAIN}");
     let classic = Kind::Classic { daemons: 2 }.name();
@@ -142,27 +139,20 @@ fn first_page(run: Run<'_>) -> String {
                 continue;
             };
             let medians = [&[&*ours, &again][..], &C_TORS, &[&classic]]
-                .map(|subjects| value(summary(samples, suite, case, subjects, figure)));
+                .map(|subjects| or_dash(median(samples, (suite, case), subjects, figure)));
             let noise = paired_ratio(samples, (suite, case), (C_TORS[1], &[C_TOR]), figure);
-            let noise = noise.map_or("-".to_owned(), |noise| format!("{noise:.2}"));
-            let medians = medians.join(" | ");
+            let (medians, noise) = (medians.join(" | "), or_dash(noise));
             let _ = writeln!(rows, "| {what} | {case} | {medians} | {ratio:.2} | {noise} |");
         }
     }
     table(&format!("what | case | {ours} | C tor | {classic} | times C tor's | A/A"), &rows)
 }
 
-/// A median, or a dash.
-fn value(summary: Option<Summary>) -> String {
-    summary.map_or("-".to_owned(), |summary| format!("{:.2}", summary.median))
-}
-
 /// The table of bounds, and the names of those that do not hold.
 fn bounds(verdicts: &[Verdict]) -> String {
     let mut rows = String::new();
     for Verdict { name, measured, bound, goal, noise, finding } in verdicts {
-        let goal = goal.map_or("-".to_owned(), |goal| format!("{goal:.2}"));
-        let finding = finding.text();
+        let (goal, finding) = (or_dash(*goal), finding.text());
         let _ = writeln!(
             rows,
             "| `{name}` | {measured:.2} | {bound} | {finding} | {noise:.2} | {goal} |"
@@ -182,37 +172,26 @@ fn bounds(verdicts: &[Verdict]) -> String {
 /// Every figure of every case.
 fn tables(samples: &[Sample]) -> String {
     let mut text = String::new();
-    let mut seen = BTreeSet::new();
-    for sample in samples {
-        if !seen.insert((sample.suite, sample.case.clone())) {
-            continue;
+    for case in distinct(samples.iter().map(|one| (one.suite, &*one.case))) {
+        let figures = BTreeSet::from_iter(of_case(samples, case).flat_map(|one| one.values.keys()));
+        let mut rows = String::new();
+        for subject in distinct(of_case(samples, case).map(|one| &*one.subject)) {
+            let found = figures.iter().map(|figure| summary(samples, case, &[subject], figure));
+            let rounds = found.clone().flatten().map(|one| one.count).max().unwrap_or_default();
+            let cells = String::from_iter(found.map(|one| spread(one) + " | "));
+            let _ = writeln!(rows, "| {subject} | {cells}{rounds} |");
         }
-        let same =
-            || samples.iter().filter(|one| one.suite == sample.suite && one.case == sample.case);
-        let figures: BTreeSet<&str> = same().flat_map(|one| one.values.keys().copied()).collect();
-        let mut subjects: Vec<&str> = Vec::new();
-        for one in same() {
-            if !subjects.contains(&one.subject.as_str()) {
-                subjects.push(&one.subject);
-            }
-        }
-        let _ = write!(text, "\n### {}: {}\n\n| subject |", sample.suite, sample.case);
-        for figure in &figures {
-            let _ = write!(text, " {} |", figure.replace('_', " "));
-        }
-        let _ = writeln!(text, " rounds |\n|---|{}---|", "---|".repeat(figures.len()));
-        for subject in subjects {
-            let _ = write!(text, "| {subject} |");
-            let mut rounds = 0;
-            for figure in &figures {
-                let found = summary(samples, sample.suite, &sample.case, &[subject], figure);
-                rounds = rounds.max(found.map_or(0, |found| found.count));
-                let _ = write!(text, " {} |", spread(found));
-            }
-            let _ = writeln!(text, " {rounds} |");
-        }
+        let names = String::from_iter(figures.iter().map(|name| name.replace('_', " ") + " | "));
+        let table = table(&format!("subject | {names}rounds"), &rows);
+        let _ = write!(text, "\n### {}: {}\n{table}", case.0, case.1);
     }
     text
+}
+
+/// Returns each item once, in the order of their first appearance.
+fn distinct<T: Copy + Ord>(items: impl Iterator<Item = T>) -> Vec<T> {
+    let mut seen = BTreeSet::new();
+    items.filter(|item| seen.insert(*item)).collect()
 }
 
 /// Median with its spread.
@@ -242,28 +221,18 @@ fn void(samples: &[Sample]) -> String {
 }
 
 /// The pictures, and their names at the end of the text.
-fn pictures(dir: &Path, run: Run<'_>, text: &mut String) -> Result<()> {
-    let samples = run.samples;
+fn pictures(dir: &Path, samples: &[Sample], text: &mut String) -> Result<()> {
     let cases = [
         (bytes::NAME, bytes::DOWN, wire::BYTE, "CPU-ns for a payload byte"),
         (rendezvous::NAME, rendezvous::LARGE, wire::CLIENT, "CPU-ms for a new client"),
     ];
     for (suite, case, figure, unit) in cases {
-        let mut names: Vec<String> = Vec::new();
-        for one in samples.iter().filter(|one| one.suite == suite && one.case == case) {
-            if !names.contains(&one.subject) {
-                names.push(one.subject.clone());
-            }
-        }
-        names.sort();
-        let bars: Vec<Bar> = names
-            .iter()
-            .enumerate()
-            .filter_map(|(series, subject)| {
-                let summary = summary(samples, suite, case, &[subject], figure)?;
-                Some(Bar { label: String::new(), series, summary })
-            })
-            .collect();
+        let names = of_case(samples, (suite, case)).map(|one| one.subject.clone());
+        let names = Vec::from_iter(BTreeSet::from_iter(names));
+        let bars = Vec::from_iter(names.iter().enumerate().filter_map(|(series, subject)| {
+            let summary = summary(samples, (suite, case), &[subject], figure)?;
+            Some(Bar { label: String::new(), series, summary })
+        }));
         if bars.is_empty() {
             continue;
         }
@@ -276,11 +245,11 @@ fn pictures(dir: &Path, run: Run<'_>, text: &mut String) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Level, Run, first_page, table};
+    use super::{first_page, table};
 
     #[test]
     fn a_table_without_figures_is_left_out() {
-        assert_eq!(first_page(Run { samples: &[], level: Level::Smoke }), "");
+        assert_eq!(first_page(&[]), "");
         assert_eq!(table("a | b", "| 1 | 2 |\n"), "\n| a | b |\n|---|---|\n| 1 | 2 |\n");
     }
 }

@@ -55,6 +55,11 @@ impl Suite {
         all.filter(|suite| named.contains(suite) || is_implied(suite)).collect()
     }
 
+    /// Returns whether it makes network namespaces, which needs root.
+    pub(crate) fn needs_namespaces(self) -> bool {
+        matches!(self, Self::Far | Self::Steady | Self::Rough | Self::Crowd | Self::OnionBackend)
+    }
+
     /// Returns its name in arguments and results.
     pub(crate) fn name(self) -> String {
         self.to_possible_value().expect("no suite is hidden").get_name().to_owned()
@@ -64,9 +69,7 @@ impl Suite {
 /// The cases of `--cases`, by their suites. A suite of which none is named runs its default ones.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Cases {
-    /// The cases of `steady`.
     pub steady: Vec<steady::case::Case>,
-    /// The cases of `onion-backend`.
     pub onion_backend: Vec<onion_backend::Case>,
 }
 

@@ -1,23 +1,19 @@
 //! The programs that are compared.
 
-use std::io::{BufRead as _, BufReader};
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Stdio};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::Result;
+use kit::{Config, Place, Process, Signal};
 use rustbalance_lab::directory::{LargeCache, LargeDirectory};
-use rustbalance_lab::{Frontend, OnionServiceSpec, free_port};
+use rustbalance_lab::{Frontend, OnionServiceSpec};
 
 use crate::bench::{AGAIN, C_TORS};
 use crate::cost::Tree;
-use crate::inside::{self, Inside};
-use crate::sample::{Sample, Summary, paired_ratios};
+use crate::sample::{Sample, median_of, paired_ratios};
 use crate::site::Site;
+use crate::{ours, processes};
 
-/// The table that switches single onion mode on.
-pub(crate) const SINGLE_ONION: &str = "[single_onion]\nenabled = true\nlocation_is_public = true\n";
-/// The lines of a torrc that do so.
+/// The lines of a torrc that switch single onion mode on.
 pub(crate) const SINGLE_ONION_TORRC: &str =
     "HiddenServiceSingleHopMode 1\nHiddenServiceNonAnonymousMode 1";
 
@@ -27,9 +23,7 @@ pub(crate) const OTHER: &str = "other binary";
 /// What can be compared.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// RustBalance.
     RustBalance {
-        /// Tor instances in the process.
         instances: usize,
         /// `lite` or `full`.
         vanguards: &'static str,
@@ -50,10 +44,7 @@ pub(crate) enum Kind {
     SingleOnionCTor,
     /// So many C tor daemons, OnionBalance with its own tor, and HAProxy between them and the
     /// backends: what people run today.
-    Classic {
-        /// The daemons.
-        daemons: usize,
-    },
+    Classic { daemons: usize },
 }
 
 impl Kind {
@@ -105,161 +96,107 @@ impl Kind {
     ) -> Option<f64> {
         let ratios = [self.name(), self.name() + AGAIN]
             .map(|name| paired_ratios(samples, case, (&name, &C_TORS), figure));
-        Some(Summary::of(&ratios.concat())?.median)
+        median_of(ratios.concat())
     }
 
-    /// Start it, with the `large` directory if given. It may need half a minute more until it
+    /// Starts it, with the `large` directory if given. It may need half a minute more until it
     /// can be reached.
-    ///
-    /// # Errors
-    /// When a part does not start; with the end of its log.
     pub(crate) fn start(&self, site: &Site, large: Option<&LargeDirectory>) -> Result<Subject> {
-        let ours = |program: &Path, config: PathBuf, io| {
-            let run = || run_rustbalance(self.name(), site, program, &config, io);
-            let Some(large) = large else { return run() };
-            // A first process makes the cache. Its key, guards and points must not stay.
-            drop(run()?);
-            let state = config.with_file_name("state");
-            keep_only(&state, &["arti", "format"])?;
-            keep_only(&state.join("arti"), &["cache"])?;
-            let cache = large.replace_arti_cache(&state)?;
-            Ok(run()?.with_caches([cache]))
-        };
-        let own = &site.rustbalance;
-        match self {
+        let with = |instances, vanguards| site.config().instances(instances).vanguards(vanguards);
+        let config = match self {
             Kind::RustBalance { instances, vanguards, io } => {
-                ours(own, configure(site, *instances, vanguards, "")?, io)
+                with(*instances, *vanguards).argument("--io").argument(io)
             }
-            Kind::OtherBinary(program) => ours(program, configure(site, 2, "full", "")?, "auto"),
-            Kind::Standby => {
-                let lines = "[hydra]\nstandby = 1\nswaps_per_hour = 48\n";
-                ours(own, configure(site, 3, "full", lines)?, "auto")
-            }
-            Kind::Nodes(count) => start_nodes(self.name(), site, *count),
-            Kind::SingleOnion => ours(own, configure(site, 2, "disabled", SINGLE_ONION)?, "auto"),
-            Kind::CTor => start_c_tor(self.name(), site, false, large),
-            Kind::SingleOnionCTor => start_c_tor(self.name(), site, true, large),
-            Kind::Classic { daemons } => start_classic(self.name(), site, *daemons, large),
-        }
+            Kind::OtherBinary(binary) => with(2, "full").binary(binary),
+            Kind::Standby => with(3, "full").with("[hydra]\nstandby = 1\nswaps_per_hour = 48"),
+            Kind::SingleOnion => with(2, "disabled").single_onion(),
+            Kind::Nodes(count) => return start_nodes(self.name(), site, *count),
+            Kind::CTor => return start_c_tor(self.name(), site, false, large),
+            Kind::SingleOnionCTor => return start_c_tor(self.name(), site, true, large),
+            Kind::Classic { daemons } => return start_classic(self.name(), site, *daemons, large),
+        };
+        start_rustbalance(self.name(), site, &config, large)
     }
 }
 
-/// A running one.
-#[derive(Debug)]
+/// A running program. Its processes end with it.
 pub(crate) struct Subject {
     /// What tables call it.
     pub name: String,
     /// Its address, with `.onion`.
     pub onion: String,
-    /// Its processes.
     pub tree: Tree,
-    /// Ends with this.
-    child: Option<Child>,
-    /// The configuration of each of its RustBalance processes.
-    configs: Vec<PathBuf>,
+    /// Its processes, if it is RustBalance.
+    pub processes: Vec<Process>,
     /// The caches in which its processes have got the large directory.
     caches: Vec<LargeCache>,
+    /// Has the files of [`Kind::Classic`].
+    stack: Option<Place>,
 }
 
 impl Subject {
-    /// Start RustBalance with a new key and these tables, which name its network.
-    ///
-    /// # Errors
-    /// When it ends before it is ready; with its log.
-    pub(crate) fn with_tables(
-        name: &str,
-        site: &Site,
-        binary: &Path,
-        tables: &str,
-    ) -> Result<Subject> {
-        Subject::with_state(name, site, binary, tables, |_| Ok(()))
+    /// Takes over processes of RustBalance that have one address.
+    pub(crate) fn of(name: &str, processes: Vec<Process>) -> Subject {
+        let tree = Tree { roots: processes.iter().map(|process| process.pid()).collect() };
+        let (name, onion) = (name.to_owned(), processes[0].onion.clone());
+        Subject { name, onion, tree, processes, caches: Vec::new(), stack: None }
     }
 
-    /// The same, after `prepare` has got the path of the state directory.
-    ///
-    /// # Errors
-    /// As [`Subject::with_tables`], and when `prepare` fails.
-    pub(crate) fn with_state(
-        name: &str,
-        site: &Site,
-        binary: &Path,
-        tables: &str,
-        prepare: impl FnOnce(&Path) -> Result<()>,
-    ) -> Result<Subject> {
-        let dir = new_directory(site, "rustbalance")?;
-        prepare(&dir.join("state"))?;
-        let config = dir.join("rustbalance.toml");
-        std::fs::write(&config, format!("state_dir = {:?}\n{tables}", dir.join("state")))?;
-        run_rustbalance(name.to_owned(), site, binary, &config, "auto")
+    /// Takes over the processes of another program.
+    pub(crate) fn of_peer(name: String, onion: String, roots: Vec<u32>) -> Subject {
+        let tree = Tree { roots };
+        Subject { name, onion, tree, processes: Vec::new(), caches: Vec::new(), stack: None }
     }
 
-    /// Processes that the lab has started, and that end with the result.
-    pub(crate) fn of_processes(name: String, onion: String, roots: Vec<u32>) -> Subject {
-        Subject {
-            name,
-            onion,
-            tree: Tree { roots },
-            child: None,
-            configs: Vec::new(),
-            caches: Vec::new(),
-        }
+    /// Fails if it was given the large directory, and has fetched the lab's own since.
+    pub(crate) fn verify_directory(&self) -> Result<()> {
+        self.caches.iter().try_for_each(LargeCache::verify)
     }
 
     fn with_caches(mut self, caches: impl IntoIterator<Item = LargeCache>) -> Subject {
         self.caches.extend(caches);
         self
     }
+}
 
-    /// Proves that it still has the large directory, if it was given that.
-    ///
-    /// # Errors
-    /// When one of its processes has fetched the lab's own.
-    pub(crate) fn verify_directory(&self) -> Result<()> {
-        self.caches.iter().try_for_each(LargeCache::verify)
-    }
-
-    /// The configuration of one of its processes, where that is RustBalance.
-    pub(crate) fn config(&self, at: usize) -> Option<&Path> {
-        self.configs.get(at).map(PathBuf::as_path)
-    }
-
-    /// The status of one of its processes.
-    ///
-    /// # Errors
-    /// When that does not answer.
-    pub(crate) fn status(&self, site: &Site, at: usize) -> Result<serde_json::Value> {
-        let config = self.config(at).context("only RustBalance tells")?;
-        inside::status(&site.rustbalance, config)
-    }
-
-    /// The CPU time of its threads, if it is one RustBalance process.
-    pub(crate) fn inside(&self) -> Option<Inside> {
-        self.child.as_ref().map(|child| Inside::look(child.id()))
-    }
-
-    /// End its processes now.
-    pub(crate) fn stop(&mut self) {
-        for root in self.tree.roots.drain(..) {
-            if self.child.as_ref().is_some_and(|child| child.id() == root) {
-                continue;
-            }
-            let pid = i32::try_from(root).map(nix::unistd::Pid::from_raw);
-            if let Ok(pid) = pid {
-                // The lab's keeper started it and reaps it.
-                let _ = nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGKILL);
-            }
-        }
-        if let Some(mut child) = self.child.take() {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
+impl AsRef<Subject> for Subject {
+    fn as_ref(&self) -> &Subject {
+        self
     }
 }
 
 impl Drop for Subject {
     fn drop(&mut self) {
-        self.stop();
+        // A peer would otherwise last as long as the lab.
+        for root in self.tree.roots.iter().filter(|_| self.processes.is_empty()) {
+            let _ = processes::signal(*root, Signal::SIGKILL);
+        }
     }
+}
+
+/// Names the second of two equal subjects as the control.
+pub(crate) fn name_controls<'a>(subjects: impl IntoIterator<Item = &'a mut Subject>) {
+    let mut names = std::collections::BTreeSet::new();
+    for subject in subjects.into_iter().filter(|subject| !names.insert(subject.name.clone())) {
+        subject.name.push_str(AGAIN);
+    }
+}
+
+fn start_rustbalance(
+    name: String,
+    site: &Site,
+    config: &Config,
+    large: Option<&LargeDirectory>,
+) -> Result<Subject> {
+    let place = ours::place(&site.lab);
+    let start = || Ok(Subject::of(&name, vec![ours::start(config, &site.lab, &place)?]));
+    let Some(large) = large else { return start() };
+    // A first process makes the cache. Its key, guards and points must not stay.
+    drop(start()?);
+    keep_only(&place.path("state"), &["arti", "format"])?;
+    keep_only(&place.path("state/arti"), &["cache"])?;
+    let cache = large.replace_arti_cache(&place.path("state"))?;
+    Ok(start()?.with_caches([cache]))
 }
 
 /// Removes everything from `dir` but these `names`.
@@ -273,137 +210,22 @@ fn keep_only(dir: &Path, names: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// Write the configuration of one process into a new directory.
-fn configure(site: &Site, instances: usize, vanguards: &str, lines: &str) -> Result<PathBuf> {
-    let dir = new_directory(site, "rustbalance")?;
-    let config = dir.join("rustbalance.toml");
-    let text = format!(
-        "state_dir = \"{}\"\n{}[turbo]\ninstances = {instances}\n\
-         [arti.vanguards]\nmode = \"{vanguards}\"\n{lines}{}",
-        dir.join("state").display(),
-        service(site),
-        site.lab.arti_toml()
-    );
-    std::fs::write(&config, text)?;
-    Ok(config)
-}
-
-/// Start so many nodes with one key, and have them found a cluster.
+/// Starts so many nodes with one key, and has them found a cluster.
 fn start_nodes(name: String, site: &Site, count: usize) -> Result<Subject> {
-    let dir = new_directory(site, "nodes")?;
-    let key = dir.join("main.key");
-    let ask = |arguments: &[&str], path: &Path| -> Result<String> {
-        let mut command = std::process::Command::new(&site.rustbalance);
-        let output = command.args(arguments).arg(path).output()?;
-        let error = String::from_utf8_lossy(&output.stderr);
-        anyhow::ensure!(output.status.success(), "{arguments:?}: {error}");
-        Ok(String::from_utf8(output.stdout)?.trim().to_owned())
-    };
-    ask(&["key", "new"], &key)?;
-    let config = |number: usize| -> Result<PathBuf> {
-        let config = dir.join(format!("{number}.toml"));
-        let port = free_port()?;
+    let places = Vec::from_iter((0..count).map(|_| ours::place(&site.lab)));
+    let key = ours::new_key(&places[0])?;
+    let config = site.config().instances(1).set("service.key", key.display());
+    let mut nodes = Vec::new();
+    for (number, place) in (1..).zip(&places) {
+        let node = ours::node(config.clone(), number, kit::free_address());
         // Machines have addresses of their own: relays bound the circuits for each.
-        let text = format!(
-            "state_dir = \"{}\"\n[[service]]\nname = \"main\"\nkey = {key:?}\n{}[turbo]\n\
-             instances = 1\nsource_addresses = [\"127.0.2.{number}\"]\n\
-             [cluster]\nenabled = true\nname = \"node-{number}\"\n\
-             listen = \"127.0.0.1:{port}\"\n{}",
-            dir.join(format!("state-{number}")).display(),
-            ports(site),
-            site.lab.arti_toml()
-        );
-        std::fs::write(&config, text)?;
-        Ok(config)
-    };
-    let configs = (1..=count).map(config).collect::<Result<Vec<_>>>()?;
-    let start = |config: &PathBuf| Starting::new(site, &site.rustbalance, config, "auto");
-    let starting = configs.iter().map(start).collect::<Result<Vec<_>>>()?;
-    // The processes have just begun.
-    let init = || ask(&["cluster", "init", "--config"], &configs[0]).ok();
-    rustbalance_lab::wait_until("a cluster is founded", 30, init)?;
-    for config in &configs[1..] {
-        let identity = ask(&["cluster", "identity", "--config"], config)?;
-        let ticket =
-            ask(&["cluster", "ticket", "--for", identity.trim(), "--config"], &configs[0])?;
-        ask(&["cluster", "join", &ticket, "--config"], config)?;
+        let node = node.with(format!("turbo.source_addresses = ['127.0.2.{number}']"));
+        nodes.push(node.launch(&site.lab, place));
     }
-    let mut roots = Vec::new();
-    let mut onion = String::new();
-    for one in starting {
-        let (child, address) = one.ready()?;
-        roots.push(child.id());
-        onion = address;
-    }
-    Ok(Subject { name, onion, tree: Tree { roots }, child: None, configs, caches: Vec::new() })
+    ours::start_together(&mut nodes)?;
+    Ok(Subject::of(&name, nodes))
 }
 
-/// A process that is not ready yet.
-struct Starting {
-    /// It.
-    child: Child,
-    /// Its binary.
-    program: PathBuf,
-    /// Its configuration file.
-    config: PathBuf,
-    /// Where it writes why it ends, if it does.
-    log: PathBuf,
-}
-
-impl Starting {
-    /// Start it.
-    fn new(site: &Site, program: &Path, config: &Path, io: &str) -> Result<Starting> {
-        let log = config.with_extension("log");
-        let program = program.to_str().context("the path is not UTF-8")?;
-        let child = site
-            .lab
-            .command(program)
-            .args(["run", "--io", io, "--config"])
-            .arg(config)
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .stderr(std::fs::File::create(&log)?)
-            .spawn()
-            .context("cannot run rustbalance")?;
-        site.lab.keep(child.id())?;
-        Ok(Starting { child, program: program.into(), config: config.to_owned(), log })
-    }
-
-    /// Wait until it says that it is ready; returns its onion address as well.
-    ///
-    /// # Errors
-    /// When it ends before that; with its log.
-    fn ready(mut self) -> Result<(Child, String)> {
-        let stdout = self.child.stdout.take().context("it is piped")?;
-        for line in BufReader::new(stdout).lines() {
-            if line? == "ready" {
-                let status = inside::status(&self.program, &self.config)?;
-                let onion = status["services"][0]["onion"].as_str().context("it has no service")?;
-                return Ok((self.child, onion.to_owned()));
-            }
-        }
-        bail!("it ended: {}", std::fs::read_to_string(&self.log)?)
-    }
-}
-
-/// Run RustBalance with a configuration that is there.
-///
-/// # Errors
-/// When it ends before it is ready; with its log.
-fn run_rustbalance(
-    name: String,
-    site: &Site,
-    program: &Path,
-    config: &Path,
-    io: &'static str,
-) -> Result<Subject> {
-    let (child, onion) = Starting::new(site, program, config, io)?.ready()?;
-    let tree = Tree { roots: vec![child.id()] };
-    let configs = vec![config.to_owned()];
-    Ok(Subject { name, onion, tree, child: Some(child), configs, caches: Vec::new() })
-}
-
-/// Start a C tor daemon with an onion service.
 fn start_c_tor(
     name: String,
     site: &Site,
@@ -413,14 +235,14 @@ fn start_c_tor(
     let cache = large.map(|large| large.c_tor_cache(&site.lab)).transpose()?;
     let mode = if is_single_onion { SINGLE_ONION_TORRC } else { "" };
     let service = site.lab.onion_service(&OnionServiceSpec {
-        ports: site.targets().to_vec(),
+        ports: site.ports(),
         vanguards_lite: !is_single_onion,
         extra: cache.as_ref().map(LargeCache::torrc).unwrap_or_default() + mode,
     })?;
-    Ok(Subject::of_processes(name, service.hostname, vec![service.pid]).with_caches(cache))
+    Ok(Subject::of_peer(name, service.hostname, vec![service.pid]).with_caches(cache))
 }
 
-/// Start what people run today, as `rustbalance ctor generate` writes it.
+/// Starts what people run today, as `rustbalance ctor generate` writes it.
 fn start_classic(
     name: String,
     site: &Site,
@@ -431,23 +253,12 @@ fn start_classic(
     let caches = (0..=daemons).filter_map(|_| Some(large?.c_tor_cache(&site.lab)));
     let caches = caches.collect::<Result<Vec<_>>>()?;
     let cache_line = |at: usize| caches.get(at).map(LargeCache::torrc).unwrap_or_default();
-    let dir = new_directory(site, "classic")?;
-    let (config, extra, stack) = (dir.join("service.toml"), dir.join("extra"), dir.join("stack"));
-    let state_dir = dir.join("state");
-    let service = format!("state_dir = {:?}\n{}", state_dir.display().to_string(), service(site));
-    std::fs::write(&config, service)?;
-    std::fs::write(&extra, site.lab.torrc_lines())?;
-    let program = site.rustbalance.to_str().context("the path is not UTF-8")?;
-    let made = site
-        .lab
-        .command(program)
-        .args(["ctor", "generate", "--instances", &daemons.to_string(), "--config"])
-        .args([&config, Path::new("--torrc-extra"), &extra, &stack])
-        .output()?;
-    if !made.status.success() {
-        bail!("ctor generate: {}", String::from_utf8_lossy(&made.stderr));
-    }
-    let hostname = String::from_utf8(made.stdout)?.trim().to_owned();
+    let place = ours::place(&site.lab);
+    place.configure(site.config().text(""));
+    place.write("extra", site.lab.torrc_lines());
+    let stack = place.path("stack");
+    let generate = format!("ctor generate --instances {daemons} --torrc-extra extra stack");
+    let hostname = place.run(generate).result()?;
     let haproxy = site.lab.haproxy(&std::fs::read_to_string(stack.join("haproxy.cfg"))?)?;
     let mut roots = vec![haproxy.pid];
     let cpus = std::thread::available_parallelism()?.get();
@@ -458,37 +269,15 @@ fn start_classic(
     }
     let tor = site.lab.client_with("onionbalance", &cache_line(daemons))?;
     let frontend = Frontend {
-        hostname,
+        hostname: hostname.trim().to_owned(),
         config: stack.join("onionbalance/config.yaml"),
         status_socket: stack.join("run/onionbalance.sock"),
     };
     let balance = site.lab.start_onionbalance(&frontend, &tor, "warning")?;
     roots.extend([balance.pid, balance.tor.pid()]);
-    Ok(Subject::of_processes(name, balance.hostname, roots).with_caches(caches))
-}
-
-/// A directory for a subject's files, for us alone.
-///
-/// # Errors
-/// When it cannot be made.
-pub(crate) fn new_directory(site: &Site, what: &str) -> Result<PathBuf> {
-    let dir = site.lab.dir().join(format!("{what}-{}", free_port()?));
-    std::fs::create_dir_all(&dir)?;
-    std::fs::set_permissions(&dir, std::fs::Permissions::from_mode(0o700))?;
-    Ok(dir)
-}
-
-/// The service, in the words of rustbalance's configuration.
-pub(crate) fn service(site: &Site) -> String {
-    format!("[[service]]\nname = \"main\"\n{}", ports(site))
-}
-
-/// Its ports.
-fn ports(site: &Site) -> String {
-    let port = |(port, target): &(u16, String)| {
-        format!("[[service.port]]\nvirtual = {port}\nbackends = [\"{target}\"]\n")
-    };
-    site.targets().iter().map(port).collect()
+    let mut subject = Subject::of_peer(name, balance.hostname, roots).with_caches(caches);
+    subject.stack = Some(place);
+    Ok(subject)
 }
 
 #[cfg(test)]

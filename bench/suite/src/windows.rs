@@ -9,14 +9,14 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
-use anyhow::Result;
+use anyhow::{Result, anyhow};
 
 use crate::affinity::Pinned;
 use crate::bench::Bench;
-use crate::cost::Tree;
-use crate::sample::{Sample, Values};
+use crate::sample::Values;
 use crate::site::Site;
 use crate::subject::Subject;
+use crate::threads::side_by_side;
 
 /// The windows of one measurement.
 #[derive(Clone, Debug)]
@@ -25,32 +25,6 @@ pub(crate) struct Windows {
     pub rounds: Range<usize>,
     /// The length of each window.
     pub seconds: f64,
-}
-
-/// A subject that can be measured beside others.
-pub(crate) trait WindowSubject {
-    fn name(&self) -> &str;
-
-    fn tree(&self) -> &Tree;
-
-    /// Checks after a measurement that the subject still is what it was started as.
-    fn verify(&self) -> Result<()> {
-        Ok(())
-    }
-}
-
-impl WindowSubject for Subject {
-    fn name(&self) -> &str {
-        &self.name
-    }
-
-    fn tree(&self) -> &Tree {
-        &self.tree
-    }
-
-    fn verify(&self) -> Result<()> {
-        self.verify_directory()
-    }
 }
 
 /// A unit of work that a subject has done. All units of a case are the same amount of work.
@@ -63,37 +37,31 @@ struct Unit {
 impl Bench {
     /// Has each subject repeat `unit`, which gets the subject's index, and records a sample for
     /// each window. If one subject fails, all windows are void.
-    ///
-    /// # Errors
-    /// When the subjects cannot be pinned, or the raw data cannot be written.
-    pub(crate) fn measure_together<S: WindowSubject>(
+    pub(crate) fn measure_together<S: AsRef<Subject>>(
         &mut self,
-        (suite, case): (&'static str, &str),
+        case: (&'static str, &str),
         windows: Windows,
         subjects: &[S],
         unit: impl Fn(&Site, usize) -> Result<Values> + Sync,
     ) -> Result<()> {
-        let pinned = subjects.iter().map(|subject| Pinned::to_first_cpu(subject.tree()));
+        let subjects: Vec<&Subject> = subjects.iter().map(S::as_ref).collect();
+        let pinned = subjects.iter().map(|subject| Pinned::to_first_cpu(&subject.tree));
         let pinned = pinned.collect::<Result<Vec<_>>>()?;
         let seconds = windows.seconds * windows.rounds.len() as f64;
         let results = repeat(subjects.len(), seconds, |at| unit(&self.site, at));
         drop(pinned);
-        let verified = |(subject, units): (&S, _)| subject.verify().and(units);
-        let results = Vec::from_iter(subjects.iter().zip(results).map(verified));
-        let void = subjects.iter().zip(&results).find_map(|(subject, units)| {
-            Some(self.say_void(case, windows.rounds.start, subject.name(), units.as_ref().err()?))
-        });
+        let results = subjects.iter().zip(results);
+        let results = results.map(|(one, units)| (&*one.name, one.verify_directory().and(units)));
+        let results = Vec::from_iter(results);
         for (number, round) in windows.rounds.enumerate() {
             let start = windows.seconds * number as f64;
-            for (subject, units) in subjects.iter().zip(&results) {
-                let units = units.as_deref().unwrap_or_default();
-                let values = mean_within(units, start..start + windows.seconds);
-                let (case, subject, void) =
-                    (case.to_owned(), subject.name().to_owned(), void.clone());
-                self.record(Sample { suite, case, subject, round, values, void })?;
-            }
+            let means = results.iter().map(|(subject, units)| match units {
+                Ok(units) => (*subject, Ok(mean_within(units, start..start + windows.seconds))),
+                Err(error) => (*subject, Err(anyhow!("{error:#}"))),
+            });
+            self.record_round(case, round, means)?;
         }
-        self.step(&format!("{suite}, {case}"));
+        self.step(&format!("{}, {}", case.0, case.1));
         Ok(())
     }
 }
@@ -118,17 +86,13 @@ fn repeat(
         }
         Ok(units)
     };
-    let run = |at| {
+    side_by_side(0..count, |at| {
         let units = counted_units(at);
         unfinished.fetch_sub(1, Relaxed);
         while units.is_ok() && unfinished.load(Relaxed) > 0 {
             unit(at)?;
         }
         units
-    };
-    std::thread::scope(|scope| {
-        let threads = Vec::from_iter((0..count).map(|at| scope.spawn(move || run(at))));
-        threads.into_iter().map(|thread| thread.join().expect("a unit does not panic")).collect()
     })
 }
 

@@ -1,83 +1,47 @@
 //! The real binary gets a false answer from the first directory cache that it asks, and has each of
 //! its tasks panic.
 
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use kit::{Place, Process, Value, clock, json};
 
-use rustbalance_types::clock;
-use rustbalance_types::testing::wait_until;
-use serde_json::{Value, json};
-
-use super::{Program, SERVICE};
+use super::Far;
 
 const UNSIGNED: &str = "a consensus that the authorities have not signed";
 
-/// The far end, and the files of a service that knows it.
-struct Setting {
-    far: Program,
-    dir: tempfile::TempDir,
+/// Starts a service whose tasks panic once `place` has the file `fault`.
+fn start(far: &Far, place: &Place) -> Process {
+    let config = far.config.clone().instances(1);
+    let config = config.set("control.listen", format!("unix:{}", place.name("control.sock")));
+    let config = config.set("control.cookie_file", place.name("cookie"));
+    config.fault(format!("tasks-died:{}", place.name("fault"))).start_offline_in(place)
 }
 
-impl Setting {
-    fn new(relays: &str) -> Setting {
-        let dir = tempfile::tempdir().expect("a directory");
-        let mut far = Program::start(Command::new(env!("CARGO_BIN_EXE_far-end")).arg(relays));
-        let network: Value = far.line().parse().expect("it prints JSON");
-        let config = format!(
-            "state_dir = \"state\"\nturbo.instances = 1\n\
-             control.listen = \"unix:{0}/control.sock\"\n\
-             control.cookie_file = \"{0}/cookie\"\n{1}{2}",
-            dir.path().display(),
-            SERVICE.replace("BACKEND", &network["backend"].to_string()),
-            network["arti"].as_str().expect("it is text"),
-        );
-        std::fs::write(dir.path().join("rustbalance.toml"), config).expect("there is room");
-        Setting { far, dir }
-    }
+/// Waits until `service` has published and its status is as `wanted`, and returns that.
+fn published(service: &Process, wanted: impl Fn(&Value) -> bool) -> Value {
+    service.wait_until("a descriptor is published", 60, || {
+        assert_eq!(service.ended(), None, "{}", service.log());
+        let status = service.try_status()?;
+        let hsdirs = status["services"][0]["descriptors"][0]["hsdirs_ok"].as_u64();
+        (hsdirs > Some(0) && wanted(&status)).then_some(status)
+    })
+}
 
-    fn command(&self, arguments: &[&str]) -> Command {
-        let built = Path::new(env!("CARGO_BIN_EXE_far-end")).with_file_name("rustbalance");
-        let mut command =
-            Command::new(std::env::var_os("RUSTBALANCE_TEST_BINARY").map_or(built, PathBuf::from));
-        command.args(arguments).args(["--config", "rustbalance.toml"]).current_dir(&self.dir);
-        command
+/// Starts the service while one relay tells this `lie`, and proves that it gets the current
+/// consensus, names the lie as `refusal`, and has stored only a true consensus.
+fn assert_survives(far: &Far, place: &Place, lie: &Value, refusal: &str) {
+    far.ask("directory", json!({ "age_hours": 0, "lie": lie }));
+    let service = start(far, place);
+    let status = published(&service, has_fresh_consensus);
+    let files = service.state("arti/cache/dir_blobs").read_dir().expect("there is a cache");
+    for text in files.flatten().map(|file| kit::read(file.path())) {
+        assert!(!text.contains("99-12-31"), "{text:.200}");
     }
+    kit::assert_lacks(&service.log(), &["panic"]);
+    assert_eq!(status["network"]["directory_refusals_total"], 1, "{status:#}");
+    assert_eq!(status["network"]["last_directory_refusal"], refusal);
+}
 
-    fn start(&self) -> Program {
-        let fault = format!("tasks-died:{}", self.dir.path().join("fault").display());
-        Program::start(self.command(&["run"]).env("RUSTBALANCE_FAULT", fault))
-    }
-
-    /// Waits until `service` is ready and its status is as `wanted`, and returns that.
-    fn wait(&self, service: &mut Program, wanted: impl Fn(&Value) -> bool) -> Value {
-        let status = wait_until("the status", 60, || {
-            assert_eq!(service.child.try_wait().expect("it is our child"), None, "it has ended");
-            let status = self.command(&["status", "--json"]).output().expect("it was built");
-            let status: Value = serde_json::from_slice(&status.stdout).ok()?;
-            let is_published =
-                status["services"][0]["descriptors"][0]["hsdirs_ok"].as_u64() > Some(0);
-            (is_published && wanted(&status)).then_some(status)
-        });
-        status.expect("the service goes on")
-    }
-
-    /// Starts the service while one relay tells this `lie`, and proves that it gets the current
-    /// consensus, names the lie as `refusal`, and has stored only a true consensus.
-    fn assert_survives(&mut self, lie: &Value, refusal: &str) {
-        self.far.ask(&json!({ "directory": { "age_hours": 0, "lie": lie } }));
-        let mut service = self.start();
-        let status = self.wait(&mut service, |status| {
-            status["consensus"]["age_s"].as_u64().is_some_and(|age| age < 2 * 3600)
-        });
-        let files = self.dir.path().join("state/arti/cache/dir_blobs").read_dir();
-        for file in files.expect("there is a cache").flatten() {
-            let text = std::fs::read_to_string(file.path()).expect("it is text");
-            assert!(!text.contains("99-12-31"), "{text:.200}");
-        }
-        assert!(!service.log().contains("panic"));
-        assert_eq!(status["network"]["directory_refusals_total"], 1, "{status:#}");
-        assert_eq!(status["network"]["last_directory_refusal"], refusal);
-    }
+fn has_fresh_consensus(status: &Value) -> bool {
+    status["consensus"]["age_s"].as_u64().is_some_and(|age| age < 2 * 3600)
 }
 
 /// Whether the HSDirs have the descriptor of the consensus's time period. A consensus of the far
@@ -90,15 +54,15 @@ fn has_current_period(status: &Value) -> bool {
 }
 
 fn first_start(day: &str) {
-    Setting::new("40").assert_survives(&json!({ "valid_until": day }), UNSIGNED);
+    assert_survives(&Far::start(&["40"]), &Place::new(), &json!({ "valid_until": day }), UNSIGNED);
 }
 
 fn start_with_a_cache(day: &str) {
-    let mut setting = Setting::new("40");
+    let (far, place) = (Far::start(&["40"]), Place::new());
     // This consensus has expired, so the next start asks for another one at once.
-    setting.far.ask(&json!({ "directory": { "age_hours": 9 } }));
-    setting.wait(&mut setting.start(), |_| true);
-    setting.assert_survives(&json!({ "valid_until": day }), UNSIGNED);
+    far.ask("directory", json!({ "age_hours": 9 }));
+    published(&start(&far, &place), |_| true);
+    assert_survives(&far, &place, &json!({ "valid_until": day }), UNSIGNED);
 }
 
 #[test]
@@ -125,30 +89,30 @@ fn a_start_with_a_cache_survives_a_consensus_until_2099() {
 #[test]
 fn a_first_start_survives_a_million_empty_lines() {
     let refusal = "microdescriptors that were not asked for";
-    Setting::new("130").assert_survives(&json!({ "empty_lines": 1_000_000 }), refusal);
+    let lie = json!({ "empty_lines": 1_000_000 });
+    assert_survives(&Far::start(&["130"]), &Place::new(), &lie, refusal);
 }
 
 #[test]
 fn after_a_panic_of_every_lasting_task_the_directory_is_renewed_and_users_are_served() {
-    let mut setting = Setting::new("40");
-    setting.far.ask(&json!({ "directory": { "age_hours": 9 } }));
-    let mut service = setting.start();
-    let before = setting.wait(&mut service, |_| true);
+    let far = Far::start(&["40"]);
+    far.ask("directory", json!({ "age_hours": 9 }));
+    let service = start(&far, &Place::new());
+    let before = published(&service, |_| true);
     assert_eq!(before["tasks_restarted_total"], 0);
 
-    std::fs::write(setting.dir.path().join("fault"), "").expect("there is room");
+    service.place.write("fault", "");
     let names = ["directory", "publisher", "admin socket", "control port", "health checks"];
-    let has_panicked = |name: &&str| service.log().contains(&format!("`{name}` has panicked"));
-    wait_until("the panics", 60, || names.iter().all(has_panicked).then_some(())).expect("logged");
-    setting.far.ask(&json!({ "directory": { "age_hours": 0 } }));
-    let after = setting.wait(&mut service, |status| {
-        let is_renewed = status["consensus"]["age_s"].as_u64().is_some_and(|age| age < 2 * 3600);
-        is_renewed && status["services"][0]["state"] == "ready" && has_current_period(status)
+    let has_panicked = |name: &&str| service.logged(&format!("`{name}` has panicked")) > 0;
+    service.wait_until("the panics", 60, || names.iter().all(has_panicked));
+    far.ask("directory", json!({ "age_hours": 0 }));
+    let after = published(&service, |status| {
+        let is_ready = status["services"][0]["state"] == "ready";
+        has_fresh_consensus(status) && is_ready && has_current_period(status)
     });
     assert!(after["tasks_restarted_total"].as_u64() >= Some(25), "{after:#}");
     assert_eq!([&after["pid"], &after["tasks_lost_total"]], [&before["pid"], &json!(0)]);
-    let said = setting.command(&["status"]).output().expect("it was built").stdout;
-    assert!(String::from_utf8_lossy(&said).contains("has panicked"));
+    kit::assert_has(&service.run("status").out, &["has panicked"]);
     let onion = &after["services"][0]["onion"];
-    assert_eq!(setting.far.ask(&json!({ "join": { "onion": onion, "users": 4 } }))["users"], 4);
+    assert_eq!(far.ask("join", json!({ "onion": onion, "users": 4 }))["users"], 4);
 }

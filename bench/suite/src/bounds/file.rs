@@ -101,12 +101,12 @@ mod tests {
 
     /// The path of a file of the repository.
     fn path(file: &str) -> PathBuf {
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(file)
+        kit::repository().join(file)
     }
 
     /// The text of a file of the repository.
     fn text(file: &str) -> String {
-        std::fs::read_to_string(path(file)).unwrap_or_else(|error| panic!("{file}: {error}"))
+        kit::read(path(file))
     }
 
     /// The cells of each row of the first table below a heading, without the table's head.

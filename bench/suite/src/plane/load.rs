@@ -1,18 +1,20 @@
 //! Load on plain loopback, and the backend for it. Every byte is compared with the expected one.
 
-use std::io::{ErrorKind, Read as _, Write as _};
+use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, ensure};
 use hdrhistogram::Histogram;
 use nix::sched::{CpuSet, sched_setaffinity};
-use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::unistd::Pid;
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
+
+use crate::sample::Values;
+use crate::threads::{sleep_until, try_side_by_side};
 
 /// The CPU of load and backend; the subjects have the first.
 const LOAD_CPU: usize = 1;
@@ -27,7 +29,7 @@ static NOISE: LazyLock<Vec<u8>> = LazyLock::new(|| {
 });
 
 /// Keep the calling thread on the CPU for load.
-pub(crate) fn pin() {
+fn pin() {
     let mut cpus = CpuSet::new();
     // A machine without it has one CPU, and everything is there.
     if cpus.set(LOAD_CPU).is_ok() {
@@ -35,20 +37,10 @@ pub(crate) fn pin() {
     }
 }
 
-/// Let this process and its children have all the descriptors that they may.
-pub(crate) fn raise_file_limit() {
-    if let Ok((_, hard)) = getrlimit(Resource::RLIMIT_NOFILE) {
-        // A load that lacks descriptors fails with an error of its own.
-        let _ = setrlimit(Resource::RLIMIT_NOFILE, hard, hard);
-    }
-}
-
 /// A backend in this process, for as long as the process runs or until it is killed.
 #[derive(Clone, Debug)]
 pub(crate) struct Backend {
-    /// Where it listens.
     pub address: SocketAddr,
-    /// The socket that listens.
     listener: Arc<TcpListener>,
     /// Connections that it holds.
     held: Arc<Mutex<Vec<TcpStream>>>,
@@ -60,28 +52,26 @@ const WANTS_BYTES: u8 = b'D';
 const WANTS_ECHO: u8 = b'E';
 
 impl Backend {
-    /// A backend that answers.
-    ///
-    /// # Errors
-    /// When it cannot listen.
-    pub(crate) fn start() -> Result<Backend> {
-        Backend::with(|connection, _| {
-            // The client sees any error.
-            std::thread::spawn(move || answer(connection));
-        })
-    }
-
-    /// As [`Backend::start`]; its connections end when it is [killed](Backend::kill).
-    ///
-    /// # Errors
-    /// When it cannot listen.
-    pub(crate) fn start_mortal() -> Result<Backend> {
-        Backend::with(|connection, held| {
-            if let Ok(copy) = connection.try_clone() {
-                held.lock().unwrap_or_else(PoisonError::into_inner).push(copy);
+    /// Starts one. If it `is_mortal`, its connections end when it is [killed](Backend::kill).
+    pub(crate) fn start(is_mortal: bool) -> Result<Backend> {
+        let listener = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None)?;
+        listener.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into())?;
+        listener.listen(4096)?;
+        let listener = Arc::new(TcpListener::from(listener));
+        let backend = Backend { address: listener.local_addr()?, listener, held: Arc::default() };
+        let Backend { listener, held, .. } = backend.clone();
+        std::thread::spawn(move || {
+            pin();
+            // Until it is killed.
+            while let Ok((connection, _)) = listener.accept() {
+                if is_mortal && let Ok(copy) = connection.try_clone() {
+                    held.lock().unwrap_or_else(PoisonError::into_inner).push(copy);
+                }
+                // The client sees any error.
+                std::thread::spawn(move || answer(connection));
             }
-            std::thread::spawn(move || answer(connection));
-        })
+        });
+        Ok(backend)
     }
 
     /// End as a killed process does: the socket listens no more, and connections are reset.
@@ -93,26 +83,6 @@ impl Backend {
             let _ = socket.set_linger(Some(Duration::ZERO));
             let _ = socket.shutdown(std::net::Shutdown::Both);
         }
-    }
-
-    /// A backend that calls `each` with each connection.
-    fn with(each: impl Fn(TcpStream, &Mutex<Vec<TcpStream>>) + Send + 'static) -> Result<Backend> {
-        let listener = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None)?;
-        listener.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into())?;
-        listener.listen(4096)?;
-        let listener = TcpListener::from(listener);
-        let address = listener.local_addr()?;
-        let held: Arc<Mutex<Vec<TcpStream>>> = Arc::default();
-        let listener = Arc::new(listener);
-        let (list, accepting) = (Arc::clone(&held), Arc::clone(&listener));
-        std::thread::spawn(move || {
-            pin();
-            // Until it is killed.
-            while let Ok((connection, _)) = accepting.accept() {
-                each(connection, &list);
-            }
-        });
-        Ok(Backend { address, listener, held })
     }
 }
 
@@ -153,21 +123,11 @@ fn connect(to: SocketAddr) -> Result<TcpStream> {
 
 /// Do this on so many threads at once.
 fn on_threads(threads: usize, what: impl Fn(usize) -> Result<()> + Sync) -> Result<()> {
-    std::thread::scope(|scope| {
-        let what = &what;
-        let all: Vec<_> = (0..threads)
-            .map(|at| {
-                scope.spawn(move || {
-                    pin();
-                    what(at)
-                })
-            })
-            .collect();
-        all.into_iter().try_for_each(|one| match one.join() {
-            Ok(result) => result,
-            Err(_) => bail!("a thread of the load panicked"),
-        })
-    })
+    let pinned = |at| {
+        pin();
+        what(at)
+    };
+    try_side_by_side(0..threads, pinned).map(drop)
 }
 
 /// Have so many streams bring so many bytes each.
@@ -198,7 +158,10 @@ pub(crate) fn bulk(to: SocketAddr, streams: usize, bytes: usize) -> Result<()> {
 
 /// Ask once over a new connection.
 fn ask(to: SocketAddr) -> Result<()> {
-    let mut connection = connect(to)?;
+    echo(&mut connect(to)?)
+}
+
+fn echo(connection: &mut TcpStream) -> Result<()> {
     connection.write_all(&[WANTS_ECHO])?;
     let mut back = [0];
     connection.read_exact(&mut back)?;
@@ -230,7 +193,7 @@ fn open_loop(to: SocketAddr, rate: f64, span: Duration) -> Result<(Histogram<u64
                 return Ok(());
             }
             let due = begun + Duration::from_secs_f64(at as f64 / rate);
-            std::thread::sleep(due.saturating_duration_since(Instant::now()));
+            sleep_until(due);
             if ask(to).is_err() {
                 failed.fetch_add(1, Ordering::Relaxed);
                 continue;
@@ -243,75 +206,32 @@ fn open_loop(to: SocketAddr, rate: f64, span: Duration) -> Result<(Histogram<u64
     Ok((times, failed.into_inner()))
 }
 
-/// What became of streams whose backend was killed, and of others.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Killed {
-    /// Streams that were open at both backends, and ended.
-    pub ended: usize,
-    /// New connections that were made from the beginning to the end, and not answered.
-    pub lost: usize,
-    /// All new connections.
-    pub total: usize,
-    /// How long the answer to a new one took, 99th percentile, in milliseconds.
-    pub ms_p99: f64,
-    /// How much longer the new connections have taken than their rate allows.
-    pub late: Duration,
-}
-
-/// Keep streams open and make new connections at a fixed rate; in the midst of it, kill one of two
-/// backends.
-///
-/// # Errors
-/// When streams could not be opened.
+/// Keeps streams open and makes new connections at a fixed rate; in the midst of it, kills one of
+/// two backends. Returns the figures, and how much longer that has taken than the rate allows.
 pub(crate) fn killed(
     to: SocketAddr,
     victim: &Backend,
     rate: f64,
     span: Duration,
-) -> Result<Killed> {
+) -> Result<(Values, Duration)> {
     const KEPT: usize = 64;
-    let echo = |connection: &mut TcpStream| -> Result<()> {
-        connection.write_all(&[WANTS_ECHO])?;
-        let mut back = [0];
-        connection.read_exact(&mut back)?;
-        ensure!(back == [WANTS_ECHO], "the answer arrived damaged");
-        Ok(())
-    };
     let mut kept = (0..KEPT).map(|_| connect(to)).collect::<Result<Vec<_>>>()?;
     kept.iter_mut().try_for_each(echo)?;
     let begun = Instant::now();
     let (times, lost) = std::thread::scope(|scope| {
-        let killer = scope.spawn(|| {
-            std::thread::sleep(span / 2);
+        scope.spawn(|| {
+            kit::pause(span / 2);
             victim.kill();
         });
-        let answered = open_loop(to, rate, span);
-        let _ = killer.join();
-        answered
+        open_loop(to, rate, span)
     })?;
     let late = begun.elapsed().saturating_sub(span);
     let ended = kept.iter_mut().filter_map(|connection| echo(connection).err()).count();
-    Ok(Killed {
-        ended,
-        lost,
-        late,
-        total: (rate * span.as_secs_f64()) as usize,
-        ms_p99: times.value_at_percentile(99.0) as f64 / 1e3,
-    })
-}
-
-/// Wait until a process listens there.
-///
-/// # Errors
-/// When none does.
-pub(crate) fn wait_for(to: SocketAddr) -> Result<()> {
-    let begun = Instant::now();
-    loop {
-        match TcpStream::connect(to) {
-            Ok(_) => return Ok(()),
-            Err(error) if error.kind() != ErrorKind::ConnectionRefused => bail!(error),
-            Err(_) => ensure!(begun.elapsed() < PATIENCE, "nothing listens on {to}"),
-        }
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    let values = Values::from([
+        ("open_streams_ended_of_64", ended as f64),
+        ("new_connections_lost", lost as f64),
+        ("new_connections", (rate * span.as_secs_f64()).floor()),
+        ("ms_p99", times.value_at_percentile(99.0) as f64 / 1e3),
+    ]);
+    Ok((values, late))
 }

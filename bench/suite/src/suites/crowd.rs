@@ -11,7 +11,6 @@ mod service;
 mod tally;
 mod trial;
 
-use std::path::Path;
 use std::sync::{Mutex, PoisonError, mpsc};
 
 use anyhow::Result;
@@ -20,9 +19,10 @@ use rustbalance_lab::rough::{Rough, RoughOptions};
 
 use self::plan::{CrowdCase, CrowdPlan, CrowdSubject, LOADS, Timing};
 use self::service::CrowdService;
-use super::far::{C_TOR_BUILDS_MIN, side_by_side};
-use crate::bench::Level;
+use super::far::C_TOR_BUILDS_MIN;
+use crate::bench::{Bench, Inputs, Level};
 use crate::sample::{Sample, Values};
+use crate::threads::side_by_side;
 
 /// The suite's name.
 pub(crate) const NAME: &str = "crowd";
@@ -50,35 +50,10 @@ pub(crate) struct Options {
     at_once: u8,
 }
 
-/// The arguments that this suite shares with others.
-#[derive(Clone, Copy)]
-pub(crate) struct Inputs<'a> {
-    /// How thorough the run is.
-    pub level: Level,
-    /// The rustbalance binary.
-    pub binary: &'a Path,
-    /// The binary of `--other`.
-    pub other: Option<&'a Path>,
-    /// The directory of `--logs`.
-    pub logs: Option<&'a Path>,
-}
-
-/// Runs each trial so many times, and gives each sample to `record`.
-///
-/// # Errors
-/// When the network does not start, or `record` fails. A trial that fails gives void samples.
-pub(crate) fn run(
-    options: &Options,
-    inputs: Inputs<'_>,
-    rounds: usize,
-    record: &mut dyn FnMut(Sample) -> Result<()>,
-) -> Result<()> {
-    if !nix::unistd::geteuid().is_root() {
-        eprintln!("crowd is left out: a network namespace needs root");
-        return Ok(());
-    }
+/// Runs each trial once in each round. A trial that fails gives void samples.
+pub(crate) fn run(bench: &mut Bench, options: &Options, inputs: Inputs<'_>) -> Result<()> {
     // Each connection of a browser is a descriptor here, in its tor, and in the subject.
-    crate::plane::load::raise_file_limit();
+    crate::processes::raise_file_limit();
     let groups = options.groups(inputs);
     let rough = Rough::start(RoughOptions {
         delay: inputs.level != Level::Smoke,
@@ -86,7 +61,8 @@ pub(crate) fn run(
         further_guard_pairs: groups.iter().flatten().filter_map(|plan| plan.guard_pair).count(),
         ..RoughOptions::default()
     })?;
-    let turns = (0..rounds).flat_map(|round| groups.iter().map(move |plans| (round, plans)));
+    let rounds = 0..inputs.rounds.unwrap_or(1);
+    let turns = rounds.flat_map(|round| groups.iter().map(move |plans| (round, plans)));
     let turns = &Mutex::new(turns);
     let next_turn = || turns.lock().unwrap_or_else(PoisonError::into_inner).next();
     let at_once = if inputs.level == Level::Smoke { groups.len() } else { options.at_once.into() };
@@ -102,7 +78,7 @@ pub(crate) fn run(
                 }
             });
         }
-        measured.into_iter().flatten().try_for_each(record)
+        measured.into_iter().flatten().try_for_each(|sample| bench.record(sample))
     })
 }
 
@@ -159,26 +135,26 @@ fn parse_load(text: &str) -> Result<f64, &'static str> {
 fn samples(plan: &CrowdPlan, round: usize, measured: &Result<Vec<Values>, String>) -> Vec<Sample> {
     let void = measured.as_ref().err().map(|why| format!("{plan}: {why}"));
     void.iter().for_each(|why| eprintln!("{NAME}: void: {why}"));
-    let sample = |(step, load): (usize, &f64)| Sample {
-        suite: NAME,
-        case: plan.case.name_at(*load),
-        subject: plan.subject.name().to_owned(),
-        round,
-        values: measured.as_ref().map_or(Values::new(), |steps| steps[step].clone()),
-        void: void.clone(),
-    };
-    plan.loads.iter().enumerate().map(sample).collect()
+    let samples = plan.loads.iter().enumerate().map(|(step, load)| {
+        let values = measured.as_ref().map_or(Values::new(), |steps| steps[step].clone());
+        let case = plan.case.name_at(*load);
+        Sample {
+            void: void.clone(),
+            ..Sample::new((NAME, &case), plan.subject.name(), round, values)
+        }
+    });
+    samples.collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Inputs, Level, Options, Path};
+    use super::{Inputs, Level, Options};
 
     #[test]
     fn subjects_run_side_by_side_and_share_no_limited_guard() {
         let options =
             Options { crowds: vec![], loads: vec![], programs: vec![], mbit: 4, at_once: 2 };
-        let inputs = Inputs { level: Level::Quick, binary: Path::new(""), other: None, logs: None };
+        let inputs = Inputs { level: Level::Quick, rounds: None, other: None, logs: None };
         let groups = options.groups(inputs);
         let pairs = groups.iter().map(|group| Vec::from_iter(group.iter().map(|at| at.guard_pair)));
         let expected = [[None, None], [None, None], [Some(0), Some(1)], [Some(2), Some(3)]];

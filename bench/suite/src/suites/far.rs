@@ -7,14 +7,13 @@ pub(crate) mod figures;
 mod stage;
 mod visits;
 
-use std::path::Path;
 use std::time::Instant;
 
 use anyhow::Result;
 
-pub(crate) use self::stage::{C_TOR_BUILDS_MIN, side_by_side};
+pub(crate) use self::stage::C_TOR_BUILDS_MIN;
 use self::stage::{Program, Service, Stage};
-use crate::bench::{AGAIN, C_TOR, C_TOR_AGAIN, Level};
+use crate::bench::{AGAIN, Bench, C_TORS, Inputs, Level};
 use crate::sample::{STUCK, Sample, Values};
 use crate::subject::{Kind, OTHER};
 
@@ -39,38 +38,27 @@ const SIXTEEN: &str = "RustBalance, 16 instances, vanguards full";
 /// Measures a case, and returns the figures of each service.
 type Measure = fn(&Stage, &[Service]) -> Vec<Values>;
 
-/// Measures so many draws, and gives each sample to `record`.
-///
-/// # Errors
-/// When the network or a subject does not start, or `record` fails.
+/// Measures each draw.
 pub(crate) fn run(
-    level: Level,
-    draws: Option<usize>,
-    (binary, other): (&Path, Option<&Path>),
-    record: &mut dyn FnMut(Sample) -> Result<()>,
+    bench: &mut Bench,
+    Inputs { level, rounds, other, .. }: Inputs<'_>,
 ) -> Result<()> {
-    if !nix::unistd::geteuid().is_root() {
-        eprintln!("far is left out: a network namespace needs root");
-        return Ok(());
-    }
     let stage = Stage::start(level)?;
+    let binary = kit::binary().as_ref();
     let ours = |binary, instances| Program::RustBalance { binary, instances };
     let mut programs = vec![(Kind::DEFAULT.name(), ours(binary, 2))];
     let mut on_full_link = vec![(SIXTEEN.to_owned(), ours(binary, level.pick(2, 16, 16)))];
     if level != Level::Smoke {
-        let peers = [C_TOR, C_TOR_AGAIN].map(|name| (name.to_owned(), Program::CTor));
+        let peers = C_TORS.map(|name| (name.to_owned(), Program::CTor));
         programs.push((Kind::DEFAULT.name() + AGAIN, ours(binary, 2)));
         programs.extend(peers.clone());
         on_full_link.extend(peers);
         programs.extend(other.map(|other| (OTHER.to_owned(), ours(other, 2))));
-        programs.extend(
-            other
-                .filter(|_| level == Level::Full)
-                .map(|other| (format!("{OTHER}{AGAIN}"), ours(other, 2))),
-        );
+        let again = other.filter(|_| level == Level::Full);
+        programs.extend(again.map(|other| (format!("{OTHER}{AGAIN}"), ours(other, 2))));
         on_full_link.extend(other.map(|other| (OTHER.to_owned(), ours(other, 16))));
     }
-    let draws = draws.unwrap_or(level.pick(1, 2, 4));
+    let draws = rounds.unwrap_or(level.pick(1, 2, 4));
     for round in 0..draws {
         let mut keep = |case: &str, services: &[Service], measure: Measure| {
             let begun = Instant::now();
@@ -78,13 +66,12 @@ pub(crate) fn run(
             let stuck = stage.check.stuck_during(&(begun..Instant::now()));
             services.iter().zip(measured).try_for_each(|(service, mut values)| {
                 values.insert(STUCK, stuck as f64);
-                let (case, subject) = (case.to_owned(), service.name.clone());
-                record(Sample { suite: NAME, case, subject, round, values, void: None })
+                bench.record(Sample::new((NAME, case), &service.name, round, values))
             })
         };
         eprintln!("{NAME}: draw {} of {draws}", round + 1);
         stage.rough.draw_regions();
-        let (lite, second_layer) = stage.start_lite(&Kind::rustbalance(2).name(), binary)?;
+        let (lite, second_layer) = stage.start_lite(&Kind::rustbalance(2).name())?;
         let mut services = stage.start_all(&programs, &second_layer)?;
         services.push(lite);
         keep(BUSY, &services, visits::busy)?;
@@ -94,11 +81,8 @@ pub(crate) fn run(
         drop(services);
         // This case starts further services, so only every second draw has it.
         if round % 2 == 0 {
-            keep(
-                FULL_LINK,
-                &stage.start_all(&on_full_link, &second_layer)?,
-                visits::on_full_links,
-            )?;
+            let services = stage.start_all(&on_full_link, &second_layer)?;
+            keep(FULL_LINK, &services, visits::on_full_links)?;
         }
     }
     Ok(())

@@ -3,13 +3,14 @@
 //! Memory differs little from one start to the next, so each subject starts once.
 
 use anyhow::Result;
-use rustbalance_lab::client::fresh_user;
+use kit::fresh_user;
 
 use super::rendezvous::{CASES, LARGE};
 use crate::bench::{Bench, Level};
 use crate::sample::{Sample, Values};
-use crate::site::{Site, all_at_once};
+use crate::site::Site;
 use crate::subject::{Kind, Subject};
+use crate::threads::all_at_once;
 
 /// The suite's name.
 pub(crate) const NAME: &str = "memory";
@@ -23,10 +24,7 @@ pub(crate) fn steps(level: Level) -> usize {
     level.pick(1, 2, 2)
 }
 
-/// Measure. Only the large directory has all `kinds`.
-///
-/// # Errors
-/// When a subject does not start or results cannot be written.
+/// Only the large directory has all `kinds`.
 pub(crate) fn run(bench: &mut Bench, kinds: &[Kind]) -> Result<()> {
     let level = bench.level;
     for (case, directory) in CASES.into_iter().take(steps(level)) {
@@ -34,8 +32,7 @@ pub(crate) fn run(bench: &mut Bench, kinds: &[Kind]) -> Result<()> {
         // Two of our processes differ more than two of C tor.
         kinds.extend((level != Level::Smoke).then_some(Kind::DEFAULT));
         let subjects = bench.start(&kinds, directory)?;
-        bench
-            .interleave(NAME, case, 1, &subjects, |site, subject| measure(site, subject, level))?;
+        bench.interleave((NAME, case), 1, &subjects, |site, one| measure(site, one, level))?;
     }
     Ok(())
 }
@@ -50,10 +47,10 @@ pub(crate) fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 2] {
 fn measure(site: &Site, subject: &Subject, level: Level) -> Result<Values> {
     let Subject { onion, tree, .. } = subject;
     let idle = tree.memory_bytes();
-    let body = site.body(level.pick(10_000, 1_000_000, 1_000_000))?;
+    let body = site.web.body(level.pick(10_000, 1_000_000, 1_000_000))?;
     all_at_once(level.pick(2, 40, 40), 4, |at| match at % 4 {
-        0 => site.download(at, onion, &fresh_user(), &body),
-        _ => site.fetch_page(at, onion, &fresh_user()).map(drop),
+        0 => body.fetch(site.client(at), onion, &fresh_user()).map(drop),
+        _ => site.fetch_page(at, onion, &fresh_user()),
     })?;
     let bytes = [
         ("memory_mb_idle", idle),

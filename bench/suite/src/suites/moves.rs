@@ -1,19 +1,17 @@
 //! `moves`: how long it takes until clients find other introduction points: those of a standby in
 //! the place of another instance's, and those of the nodes that are left when others are killed.
 
-use std::process::Command;
 use std::time::Instant;
 
 use anyhow::{Context as _, Result};
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
-use rustbalance_lab::wait_until;
-use serde_json::Value;
+use kit::cluster::taken;
+use kit::{Process, Signal, Value, wait_until};
 
 use crate::bench::{Bench, Level};
 use crate::sample::{Sample, Values, summary};
 use crate::site::Site;
-use crate::subject::{Kind, Subject};
+use crate::subject::Kind;
+use crate::{ours, processes};
 
 /// The suite's name.
 pub(crate) const NAME: &str = "moves";
@@ -25,9 +23,7 @@ pub(crate) const SECONDS: &str = "seconds";
 /// Nodes of a cluster that are killed: seconds until an HSDir has taken another node's descriptor.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Death {
-    /// What the case is called.
     pub case: &'static str,
-    /// Nodes of the cluster.
     pub nodes: usize,
     /// Whether the one that leads is killed as well as the one that publishes.
     with_leader: bool,
@@ -53,20 +49,15 @@ pub(crate) fn steps(level: Level, rounds: usize) -> usize {
     (1 + deaths(level).len()) * rounds
 }
 
-/// Measure.
-///
-/// # Errors
-/// When a subject does not start, or results cannot be written.
 pub(crate) fn run(bench: &mut Bench, rounds: usize) -> Result<()> {
     let subjects = bench.start(&[Kind::Standby], None)?;
-    bench.interleave(NAME, SWAP, rounds, &subjects, swap)?;
+    bench.interleave((NAME, SWAP), rounds, &subjects, |_, subject| swap(&subject.processes[0]))?;
     drop(subjects);
     for death in deaths(bench.level) {
         for round in 0..rounds {
             let subjects = bench.start(&[Kind::Nodes(death.nodes)], None)?;
-            let seconds = kill_nodes(&bench.site, &subjects[0], *death);
-            let measured = seconds.map(|seconds| Values::from([(SECONDS, seconds)]));
-            bench.record_result(NAME, death.case, &subjects[0].name, round, measured)?;
+            let measured = kill_nodes(&bench.site, &subjects[0].processes, *death);
+            bench.record_round((NAME, death.case), round, [(&*subjects[0].name, measured)])?;
             bench.step(&format!("{NAME}, {}, round {} of {rounds}", death.case, round + 1));
         }
     }
@@ -76,7 +67,7 @@ pub(crate) fn run(bench: &mut Bench, rounds: usize) -> Result<()> {
 /// Returns each bound's name and value: the seconds of the worst round.
 pub(crate) fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 4] {
     let worst =
-        |case, kind: Kind| Some(summary(samples, NAME, case, &[&kind.name()], SECONDS)?.most);
+        |case, kind: Kind| Some(summary(samples, (NAME, case), &[&kind.name()], SECONDS)?.most);
     let after = |death: Death| worst(death.case, Kind::Nodes(death.nodes));
     [
         ("moves.swap", worst(SWAP, Kind::Standby)),
@@ -86,82 +77,57 @@ pub(crate) fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 4] {
     ]
 }
 
-/// The descriptors of a service, in its process's status.
-fn descriptors(status: &Value) -> Vec<Value> {
-    status["services"][0]["descriptors"].as_array().cloned().unwrap_or_default()
+/// Returns a process's descriptors, once each has HSDirs and all of those have taken it.
+fn everywhere(process: &Process) -> Option<Vec<Value>> {
+    process.uploaded().filter(|all| all.iter().all(|one| one["hsdirs_ok"].as_u64() > Some(0)))
 }
 
-/// Whether every HSDir has taken this descriptor.
-fn is_everywhere(descriptor: &Value) -> bool {
-    let taken = &descriptor["hsdirs_ok"];
-    taken.as_u64().is_some_and(|count| count > 0) && *taken == descriptor["hsdirs_total"]
-}
-
-/// Have a standby take the place of an instance.
-fn swap(site: &Site, subject: &Subject) -> Result<Values> {
-    let config = subject.config(0).context("it has a configuration")?;
+/// Has a standby take the place of an instance.
+fn swap(process: &Process) -> Result<Values> {
     // After the first two there is one a minute.
     let (before, begun) = wait_until("a standby may take its place", 90, || {
-        let before = subject.status(site, 0).ok()?;
-        let instances = before["services"][0]["instances"].as_array()?;
-        let named = instances.iter().find(|one| one["role"] == "named")?["id"].as_u64()?;
+        let before = process.try_status()?["services"][0]["descriptors"].as_array()?.clone();
+        let order = format!("hydra swap {}", ours::named_instance(process)?);
         let begun = Instant::now();
-        let mut order = Command::new(&site.rustbalance);
-        order.args(["hydra", "swap", &named.to_string(), "--config"]).arg(config);
-        order.output().ok()?.status.success().then_some((descriptors(&before), begun))
+        ours::ask(process, order).is_ok().then_some((before, begun))
     })?;
+    let is_new = |one: &Value| {
+        let mut same = before.iter().filter(|old| old["period"] == one["period"]);
+        same.all(|old| old["revision"].as_u64() < one["revision"].as_u64())
+    };
     wait_until("every HSDir has the new descriptor", 30, || {
-        let now = descriptors(&subject.status(site, 0).ok()?);
-        let is_new = |one: &Value| {
-            let mut same = before.iter().filter(|old| old["period"] == one["period"]);
-            is_everywhere(one)
-                && same.all(|old| old["revision"].as_u64() < one["revision"].as_u64())
-        };
-        (!now.is_empty() && now.iter().all(is_new)).then_some(())
+        everywhere(process).filter(|all| all.iter().all(is_new))
     })?;
     Ok(Values::from([(SECONDS, begun.elapsed().as_secs_f64())]))
 }
 
-/// Kill nodes, among them the one that publishes; seconds until an HSDir has taken another node's
-/// descriptor.
-fn kill_nodes(site: &Site, subject: &Subject, death: Death) -> Result<f64> {
-    let killed = wait_until("the points of all nodes are published", 90, || {
-        let status = subject.status(site, 0).ok()?;
-        let members = status["cluster"]["members"].as_array()?;
-        if members.iter().filter(|one| one["state"] == "serving").count() < death.nodes {
-            return None;
-        }
-        let name = status["cluster"]["publisher"].as_str()?.strip_prefix("node-")?;
-        let publisher = name.parse::<usize>().ok()?.checked_sub(1)?;
-        let published = descriptors(&subject.status(site, publisher).ok()?);
-        // A node has three, and of several points at one relay only one is published.
-        let has_all = |one: &Value| is_everywhere(one) && one["intro_points"].as_u64() > Some(3);
-        if published.is_empty() || !published.iter().all(has_all) {
-            return None;
-        }
-        let leads = |at: &usize| {
-            subject.status(site, *at).is_ok_and(|status| status["cluster"]["role"] == "leader")
-        };
-        let leader = (0..death.nodes).find(leads).filter(|leader| *leader != publisher);
-        if death.with_leader { Some(vec![publisher, leader?]) } else { Some(vec![publisher]) }
-    })?;
+/// Returns the nodes that are to die, once the points of all nodes are published.
+fn victims(nodes: &[Process], death: Death) -> Option<Vec<usize>> {
+    let members = nodes[0].cluster()["members"].as_array()?.clone();
+    let serving = members.iter().filter(|one| one["state"] == "serving").count();
+    let publisher = nodes.iter().position(Process::publishes).filter(|_| serving >= nodes.len())?;
+    // A node has three, and of several points at one relay only one is published.
+    let has_all = |one: &Value| one["intro_points"].as_u64() > Some(3);
+    everywhere(&nodes[publisher]).filter(|all| all.iter().all(has_all))?;
+    let leader = nodes.iter().position(|node| node.cluster()["role"] == "leader");
+    let leader = leader.filter(|leader| *leader != publisher);
+    Some(if death.with_leader { vec![publisher, leader?] } else { vec![publisher] })
+}
+
+/// Kills nodes, and measures the time until an HSDir has taken another node's descriptor.
+fn kill_nodes(site: &Site, nodes: &[Process], death: Death) -> Result<Values> {
+    let killed = wait_until("the points of all nodes are published", 90, || victims(nodes, death))?;
     // Relays that send each other nothing learn late that a point is gone, and the one that is left
     // of two nodes asks them.
     let _stirring = site.clients[0].stirring(site.lab.relays())?;
-    let taken = |at: usize| {
-        subject.status(site, at).ok()?["services"][0]["uploads"]["taken_total"].as_u64()
-    };
-    let roots = &subject.tree.roots;
-    let others = || (0..roots.len()).filter(|at| !killed.contains(at));
-    let before: Option<Vec<u64>> = others().map(taken).collect();
+    let others = (0..nodes.len()).filter(|at| !killed.contains(at)).map(|at| &nodes[at]);
+    let before: Option<Vec<u64>> = others.clone().map(taken).collect();
     let before = before.context("a node does not answer")?;
-    for at in &killed {
-        kill(Pid::from_raw(roots[*at].try_into()?), Signal::SIGKILL)?;
-    }
+    killed.iter().try_for_each(|at| processes::signal(nodes[*at].pid(), Signal::SIGKILL))?;
     let begun = Instant::now();
     // None that publishes is a result, and no bound holds with it.
     let _ = wait_until("another node publishes", 60, || {
-        others().zip(&before).any(|(at, before)| taken(at) > Some(*before)).then_some(())
+        others.clone().zip(&before).find(|(node, before)| taken(node) > Some(**before))
     });
-    Ok(begun.elapsed().as_secs_f64())
+    Ok(Values::from([(SECONDS, begun.elapsed().as_secs_f64())]))
 }

@@ -18,14 +18,15 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use rustbalance_lab::{Lab, LabOptions, Size, require};
+use kit::{Lab, LabOptions};
+use rustbalance_lab::{Size, require};
 
 use self::faults::{Fault, until_next_period};
-use self::stage::{Chain, FrontEnd, Stage};
-use super::far::side_by_side;
-use crate::bench::{AGAIN, Bench, C_TOR, C_TOR_AGAIN, Level};
+use self::stage::{FrontEnd, Stage};
+use crate::bench::{AGAIN, Bench, C_TOR, C_TOR_AGAIN, Inputs, Level};
 use crate::sample::{STUCK, Values};
 use crate::subject::OTHER;
+use crate::threads::side_by_side;
 use crate::turns;
 
 /// The suite's name.
@@ -71,33 +72,13 @@ impl Case {
     }
 }
 
-/// The arguments of a run.
-#[derive(Clone, Copy)]
-pub(crate) struct Inputs<'a> {
-    /// The cases; all if empty.
-    pub cases: &'a [Case],
-    /// The number of rounds, if not the default.
-    pub rounds: Option<usize>,
-    /// The binary of `--other`.
-    pub other: Option<&'a Path>,
-    /// The directory of `--logs`.
-    pub logs: Option<&'a Path>,
-}
-
 /// The figures of each subject in one case, by the subject's name.
 type Measured = Vec<(String, Result<Values>)>;
 
-/// Measures the cases. A subject that does not start gives a void sample.
-///
-/// # Errors
-/// When socat is missing, a network does not start, or results cannot be written.
-pub(crate) fn run(bench: &mut Bench, inputs: Inputs<'_>) -> Result<()> {
-    if !nix::unistd::geteuid().is_root() {
-        bench.say("onion-backend is left out: a network namespace needs root");
-        return Ok(());
-    }
+/// Measures the `named` cases, or else all. A subject that does not start gives a void sample.
+pub(crate) fn run(bench: &mut Bench, named: &[Case], inputs: Inputs<'_>) -> Result<()> {
     require(&["socat"])?;
-    let is_chosen = |case: &Case| inputs.cases.is_empty() || inputs.cases.contains(case);
+    let is_chosen = |case: &Case| named.is_empty() || named.contains(case);
     let (downloads, faults): (Vec<Case>, Vec<Case>) =
         Case::ALL.into_iter().filter(is_chosen).partition(|case| *case == Case::Downloads);
     for round in 0..inputs.rounds.unwrap_or(bench.level.pick(1, 1, 3)) {
@@ -107,7 +88,7 @@ pub(crate) fn run(bench: &mut Bench, inputs: Inputs<'_>) -> Result<()> {
             let measured = side_by_side(cases, |case| run_case(bench, inputs, *case, round));
             for (case, measured) in cases.iter().zip(measured) {
                 for (subject, values) in measured? {
-                    bench.record_result(NAME, case.name(), &subject, round, values)?;
+                    bench.record_round((NAME, case.name()), round, [(&*subject, values)])?;
                 }
             }
         }
@@ -125,10 +106,10 @@ fn run_case(bench: &Bench, inputs: Inputs<'_>, case: Case, round: usize) -> Resu
         bench.site.lab.handle()?
     };
     let stage = Stage::start(lab, bench.level)?;
-    let subjects = subjects(bench, inputs.other, case);
+    let subjects = subjects(inputs.level, inputs.other, case);
     let start = |(name, front_end): &(String, FrontEnd<'_>)| {
         let file = format!("{NAME}-{}-{round}-{name}.log", case.name()).replace(['/', ' '], "-");
-        stage.chain(*front_end, &inputs.logs.unwrap_or(stage.lab.dir()).join(file))
+        stage.chain(*front_end, inputs.logs, &file)
     };
     let checked = |name: &str, measure: &dyn Fn() -> Result<Values>| {
         let begun = Instant::now();
@@ -138,8 +119,7 @@ fn run_case(bench: &Bench, inputs: Inputs<'_>, case: Case, round: usize) -> Resu
         Ok(values)
     };
     let Case::After(fault) = case else {
-        let mut chains: Vec<Option<Result<Chain>>> =
-            side_by_side(&subjects, |subject| Some(start(subject)));
+        let mut chains = side_by_side(&subjects, |subject| Some(start(subject)));
         let turn = |index: usize| {
             let (name, chain) = (&subjects[index].0, chains[index].take());
             // It ends with its turn, and so do the bytes that are still on their way.
@@ -156,20 +136,16 @@ fn run_case(bench: &Bench, inputs: Inputs<'_>, case: Case, round: usize) -> Resu
 }
 
 /// Returns the subjects of a case with their names.
-fn subjects<'a>(
-    bench: &'a Bench,
-    other: Option<&'a Path>,
-    case: Case,
-) -> Vec<(String, FrontEnd<'a>)> {
-    let ours = FrontEnd::RustBalance(&bench.site.rustbalance);
+fn subjects(level: Level, other: Option<&Path>, case: Case) -> Vec<(String, FrontEnd<'_>)> {
+    let ours = FrontEnd::RustBalance(kit::binary().as_ref());
     let c_tor = FrontEnd::CTor { circuits: 1 };
-    let (is_full, has_ratios) = (bench.level == Level::Full, case == Case::Downloads);
-    let has_peer = bench.level != Level::Smoke || has_ratios;
+    let (is_full, has_ratios) = (level == Level::Full, case == Case::Downloads);
+    let has_peer = level != Level::Smoke || has_ratios;
     let subjects = [
         (OURS.to_owned(), Some(ours)),
         (format!("{OURS}{AGAIN}"), is_full.then_some(ours)),
         (C_TOR.to_owned(), has_peer.then_some(c_tor)),
-        (C_TOR_AGAIN.to_owned(), bench.level.pick(false, has_ratios, true).then_some(c_tor)),
+        (C_TOR_AGAIN.to_owned(), level.pick(false, has_ratios, true).then_some(c_tor)),
         (EIGHT_CIRCUITS.to_owned(), has_ratios.then_some(FrontEnd::CTor { circuits: 8 })),
         (OTHER.to_owned(), other.map(FrontEnd::RustBalance)),
     ];

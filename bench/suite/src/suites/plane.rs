@@ -5,10 +5,13 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 
-use crate::bench::{Bench, Level, cost_of};
-use crate::plane::load::{self, Backend, Killed};
-use crate::plane::subject::{Kind, Subject};
-use crate::sample::{Sample, Values, paired_ratio, summary};
+use crate::bench::{Bench, Level};
+use crate::cost::cost_of;
+use crate::plane::load::{self, Backend};
+use crate::plane::subject::{Kind, Proxy};
+use crate::processes::raise_file_limit;
+use crate::sample::{Sample, Values, median, paired_ratio};
+use crate::subject::name_controls;
 use crate::windows::Windows;
 
 /// The suite's name.
@@ -41,7 +44,6 @@ fn kinds(level: Level) -> Vec<Kind> {
     }
 }
 
-/// Rounds.
 fn rounds(level: Level) -> usize {
     level.pick(1, 3, 5)
 }
@@ -51,22 +53,14 @@ pub(crate) fn steps(level: Level) -> usize {
     2 * rounds(level) + 1
 }
 
-/// Measure.
-///
-/// # Errors
-/// When a subject does not start or results cannot be written.
 pub(crate) fn run(bench: &mut Bench) -> Result<()> {
-    load::raise_file_limit();
-    let backend = Backend::start()?;
-    let start = |kind| Subject::start(kind, &bench.site, &[&backend]);
+    raise_file_limit();
+    let backend = Backend::start(false)?;
+    let start = |kind| Proxy::start(kind, &bench.site.lab, &[&backend]);
     let mut subjects = kinds(bench.level).into_iter().map(start).collect::<Result<Vec<_>>>()?;
-    for at in 1..subjects.len() {
-        if subjects[..at].iter().any(|earlier| earlier.name == subjects[at].name) {
-            subjects[at].name.push_str(crate::bench::AGAIN);
-        }
-    }
+    name_controls(subjects.iter_mut().map(|proxy| &mut proxy.subject));
     // The cost of a start is not measured.
-    std::thread::sleep(Duration::from_secs(bench.level.pick(1, 8, 8)));
+    kit::pause(Duration::from_secs(bench.level.pick(1, 8, 8)));
     in_turns(bench, &subjects, BULK, bulk)?;
     connections(bench, &subjects)?;
     in_turns(bench, &subjects, KILLED, killed)
@@ -75,29 +69,14 @@ pub(crate) fn run(bench: &mut Bench) -> Result<()> {
 /// Measures a case for one subject after the other.
 fn in_turns(
     bench: &mut Bench,
-    subjects: &[Subject],
+    subjects: &[Proxy],
     case: &str,
-    measure: fn(&Bench, &Subject) -> Result<Values>,
+    measure: fn(&Bench, &Proxy) -> Result<Values>,
 ) -> Result<()> {
     for round in 0..rounds(bench.level) {
-        let mut results = Vec::new();
-        let mut void = None;
-        for turn in 0..subjects.len() {
-            let subject = &subjects[(turn + round) % subjects.len()];
-            let values = match measure(bench, subject) {
-                Ok(values) => values,
-                Err(error) => {
-                    void = Some(bench.say_void(case, round, &subject.name, &error));
-                    Values::new()
-                }
-            };
-            results.push((subject.name.clone(), values));
-        }
-        for (subject, values) in results {
-            let case = case.to_owned();
-            let void = void.clone();
-            bench.record(Sample { suite: NAME, case, subject, round, values, void })?;
-        }
+        let order = subjects.iter().cycle().skip(round).take(subjects.len());
+        let results = Vec::from_iter(order.map(|one| (&*one.subject.name, measure(bench, one))));
+        bench.record_round((NAME, case), round, results)?;
         bench.step(&format!("{NAME}, {case}, round {}", round + 1));
     }
     Ok(())
@@ -109,18 +88,17 @@ pub(crate) fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 3] {
         let ratio = |names| paired_ratio(samples, (NAME, case), (OURS, names), figure);
         HAPROXIES.into_iter().filter_map(ratio).reduce(f64::max)
     };
-    let lost = summary(samples, NAME, KILLED, &[OURS], "new_connections_lost");
     [
         ("plane.bytes", times_haproxy(BULK, "cpu_ms_per_gigabyte")),
         ("plane.connections", times_haproxy(CONNECTIONS, "cpu_us_per_connection")),
-        ("plane.killed", lost.map(|lost| lost.median)),
+        ("plane.killed", median(samples, (NAME, KILLED), &[OURS], "new_connections_lost")),
     ]
 }
 
 /// CPU for a gigabyte.
-fn bulk(bench: &Bench, subject: &Subject) -> Result<Values> {
+fn bulk(bench: &Bench, proxy: &Proxy) -> Result<Values> {
     let (streams, each) = (4, bench.level.pick(1_000_000, 128_000_000, 256_000_000));
-    let ((), cost) = cost_of(&subject.tree, || load::bulk(subject.to, streams, each))?;
+    let ((), cost) = cost_of(&proxy.subject.tree, || load::bulk(proxy.to, streams, each))?;
     let gigabytes = (streams * each) as f64 / 1e9;
     Ok(Values::from([
         ("cpu_ms_per_gigabyte", cost.cpu_seconds * 1e3 / gigabytes),
@@ -129,12 +107,13 @@ fn bulk(bench: &Bench, subject: &Subject) -> Result<Values> {
 }
 
 /// CPU for a connection, with all subjects at the same time.
-fn connections(bench: &mut Bench, subjects: &[Subject]) -> Result<()> {
+fn connections(bench: &mut Bench, subjects: &[Proxy]) -> Result<()> {
     let count = bench.level.pick(80, 400, 400);
     let seconds = bench.level.pick(0.01, 3.0, 6.0);
     let windows = Windows { rounds: 0..rounds(bench.level), seconds };
     bench.measure_together((NAME, CONNECTIONS), windows, subjects, |_, at| {
-        let ((), cost) = cost_of(&subjects[at].tree, || load::connections(subjects[at].to, count))?;
+        let Proxy { subject, to, .. } = &subjects[at];
+        let ((), cost) = cost_of(&subject.tree, || load::connections(*to, count))?;
         Ok(Values::from([
             ("cpu_us_per_connection", cost.cpu_seconds * 1e6 / count as f64),
             ("connections_per_cpu_second", count as f64 / cost.cpu_seconds),
@@ -143,22 +122,16 @@ fn connections(bench: &mut Bench, subjects: &[Subject]) -> Result<()> {
 }
 
 /// What is lost of new connections, and which open streams end, when one of two backends is killed.
-fn killed(bench: &Bench, subject: &Subject) -> Result<Values> {
+fn killed(bench: &Bench, proxy: &Proxy) -> Result<Values> {
     // A new one, which knows of no failure.
-    let (victim, other) = (Backend::start_mortal()?, Backend::start_mortal()?);
-    let subject = Subject::start(subject.kind, &bench.site, &[&victim, &other])?;
-    std::thread::sleep(Duration::from_secs(bench.level.pick(1, 2, 2)));
+    let (victim, other) = (Backend::start(true)?, Backend::start(true)?);
+    let proxy = Proxy::start(proxy.kind, &bench.site.lab, &[&victim, &other])?;
+    kit::pause(Duration::from_secs(bench.level.pick(1, 2, 2)));
     let span = Duration::from_millis(bench.level.pick(400, 2000, 2000));
-    let found = load::killed(subject.to, &victim, 500.0, span)?;
-    drop(subject);
+    let (values, late) = load::killed(proxy.to, &victim, 500.0, span)?;
+    drop(proxy);
     other.kill();
-    let Killed { ended, lost, total, ms_p99, late } = found;
     let is_rate_held = late < span / 4 + Duration::from_secs(1);
     ensure!(is_rate_held || bench.level == Level::Smoke, "the rate was not held: {late:?} late");
-    Ok(Values::from([
-        ("open_streams_ended_of_64", ended as f64),
-        ("new_connections_lost", lost as f64),
-        ("new_connections", total as f64),
-        ("ms_p99", ms_p99),
-    ]))
+    Ok(values)
 }

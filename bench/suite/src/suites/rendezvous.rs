@@ -2,15 +2,17 @@
 //! has four controls.
 
 use anyhow::Result;
-use rustbalance_lab::client::fresh_user;
+use kit::fresh_user;
 use rustbalance_lab::directory::LargeOptions;
 
 use super::bytes;
 use super::wire::CLIENT;
-use crate::bench::{Bench, Level, cost_of};
+use crate::bench::{Bench, Level};
+use crate::cost::cost_of;
 use crate::sample::{Sample, Values};
-use crate::site::{Site, all_at_once};
+use crate::site::Site;
 use crate::subject::{Kind, Subject};
+use crate::threads::all_at_once;
 
 /// The suite's name.
 pub(crate) const NAME: &str = "rendezvous";
@@ -49,10 +51,7 @@ pub(crate) fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 2] {
         .map(|(name, case)| (name, Kind::DEFAULT.times_c_tor(samples, (NAME, case), CLIENT)))
 }
 
-/// Measure. Only the first case has all `kinds`.
-///
-/// # Errors
-/// When a subject does not start, or results cannot be written.
+/// Only the first case has all `kinds`.
 pub(crate) fn run(bench: &mut Bench, kinds: &[Kind], rounds: usize) -> Result<()> {
     let level = bench.level;
     let clients = level.pick(4, 12, 24);
@@ -65,11 +64,10 @@ pub(crate) fn run(bench: &mut Bench, kinds: &[Kind], rounds: usize) -> Result<()
         })?;
         if case == LARGE {
             bench.interleave(
-                NAME,
-                IN_TURNS,
+                (NAME, IN_TURNS),
                 rounds_in_turns(level),
                 &subjects,
-                |site, subject| serve(site, subject, 6 * clients, 6 * AT_ONCE),
+                |site, one| serve(site, one, 6 * clients, 6 * AT_ONCE),
             )?;
         }
     }
@@ -82,7 +80,7 @@ fn rounds_in_turns(level: Level) -> usize {
 
 /// Sends so many new clients, and returns the figures.
 fn serve(site: &Site, subject: &Subject, clients: usize, at_once: usize) -> Result<Values> {
-    let visit = |at| site.fetch_page(at, &subject.onion, &fresh_user()).map(drop);
+    let visit = |at| site.fetch_page(at, &subject.onion, &fresh_user());
     let ((), cost) = cost_of(&subject.tree, || all_at_once(clients, at_once, visit))?;
     Ok(Values::from([
         (CLIENT, cost.cpu_seconds * 1e3 / clients as f64),

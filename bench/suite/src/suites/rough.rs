@@ -7,12 +7,10 @@
 
 pub(crate) mod figures;
 mod schedule;
-pub(crate) mod subject;
+mod subject;
 mod watch;
 mod weather;
 
-use std::path::Path;
-use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
@@ -24,8 +22,8 @@ use self::watch::Watch;
 use self::weather::Weather;
 use super::steady::Options;
 use super::steady::case::Program;
-use crate::bench::Level;
-use crate::sample::Sample;
+use crate::bench::{Bench, Level};
+use crate::threads::{side_by_side, sleep_until};
 
 /// The suite's name.
 pub(crate) const NAME: &str = "rough";
@@ -37,29 +35,16 @@ const SMOKE_MINUTES: u64 = 5;
 /// A second of that schedule in a smoke run.
 const SMOKE_SECOND: Duration = Duration::from_millis(10);
 
-/// Runs a schedule, and gives each sample to `record` as soon as it is complete.
-///
-/// # Errors
-/// When the network or a subject does not start, or `record` fails.
-pub(crate) fn run(
-    level: Level,
-    options: &Options,
-    binary: &Path,
-    record: &mut dyn FnMut(Sample) -> Result<()>,
-) -> Result<()> {
-    if !nix::unistd::geteuid().is_root() {
-        eprintln!("rough is left out: a network namespace needs root");
-        return Ok(());
-    }
-    let is_smoke = level == Level::Smoke;
+/// Runs a schedule, and records each sample as soon as it is complete.
+pub(crate) fn run(bench: &mut Bench, options: &Options) -> Result<()> {
+    let is_smoke = bench.level == Level::Smoke;
     let minutes =
         if is_smoke { SMOKE_MINUTES } else { options.minutes.unwrap_or(schedule::MINUTES) };
     let second = if is_smoke { SMOKE_SECOND } else { Duration::from_secs(1) };
     let schedule = Schedule::seeded(options.seed, 60 * minutes);
     let rough = Rough::start(RoughOptions { delay: !is_smoke, ..RoughOptions::default() })?;
     let peer = (!is_smoke && !options.no_peers).then_some(Program::CTor);
-    let start =
-        |program| Subject::start(&rough, program, binary, options.logs.as_deref(), is_smoke);
+    let start = |program| Subject::start(&rough, program, options.logs.as_deref(), is_smoke);
     let subjects = [Program::RustBalance].into_iter().chain(peer).map(start);
     let subjects = subjects.collect::<Result<Vec<_>>>()?;
     subjects.iter().try_for_each(Subject::wait_until_served)?;
@@ -79,9 +64,10 @@ pub(crate) fn run(
             scope.spawn(move || subject.poll_readiness(end));
         }
         while Instant::now() < end {
-            sleep(end.saturating_duration_since(Instant::now()).min(Duration::from_secs(1)));
-            let samples = watches.iter_mut().flat_map(|watch| watch.poll(Instant::now()));
-            if let Err(error) = samples.collect::<Vec<_>>().into_iter().try_for_each(&mut *record) {
+            sleep_until(end.min(Instant::now() + Duration::from_secs(1)));
+            let samples =
+                Vec::from_iter(watches.iter_mut().flat_map(|one| one.poll(Instant::now())));
+            if let Err(error) = samples.into_iter().try_for_each(|sample| bench.record(sample)) {
                 eprintln!("{NAME}: a sample is not written: {error:#}");
                 written = Err(error);
             }
@@ -89,15 +75,8 @@ pub(crate) fn run(
     });
     let failures = weather.failures();
     // Side by side, so that both loads end now.
-    let last = std::thread::scope(|scope| {
-        let finish = |watch| scope.spawn(move || Watch::finish(watch, failures));
-        let finishing: Vec<_> = watches.into_iter().map(finish).collect();
-        finishing
-            .into_iter()
-            .flat_map(|thread| thread.join().expect("no panic"))
-            .collect::<Vec<_>>()
-    });
-    last.into_iter().try_for_each(record)?;
+    let last = side_by_side(watches, |watch| watch.finish(failures));
+    last.into_iter().flatten().try_for_each(|sample| bench.record(sample))?;
     ensure!(!is_smoke || failures == 0, "{failures} actions of the weather have failed");
     written
 }
@@ -115,10 +94,5 @@ impl Clock {
     /// Returns the instant of a second.
     fn at(self, second: u64) -> Instant {
         self.begun + self.second.mul_f64(second as f64)
-    }
-
-    /// Sleeps until a second.
-    fn sleep_until(self, second: u64) {
-        sleep(self.at(second).saturating_duration_since(Instant::now()));
     }
 }

@@ -148,10 +148,6 @@ pub(crate) fn steps(level: Level, options: &Options, rounds: Option<usize>) -> u
     starts(level, options).len() * rounds.unwrap_or(level.pick(1, 1, 3))
 }
 
-/// Measure.
-///
-/// # Errors
-/// When a subject does not start, or results cannot be written.
 pub(crate) fn run(bench: &mut Bench, options: &Options, rounds: Option<usize>) -> Result<()> {
     let level = bench.level;
     // A smoke run works without root too.
@@ -161,12 +157,14 @@ pub(crate) fn run(bench: &mut Bench, options: &Options, rounds: Option<usize>) -
     for round in 0..rounds {
         for (layout, instances, name) in starts(level, options) {
             let setup = layout.setup(instances, quota);
-            let (far, subject) = FarEnd::start(&bench.site, &name, &bench.site.rustbalance, setup)?;
+            let far = FarEnd::start(&bench.site.lab, &name, None, setup)?;
             for load in Load::ALL {
-                let site = &bench.site;
-                let measured =
-                    Loads { site, level, far: &far, subject: &subject, setup, quota }.measure(load);
-                bench.record_result(NAME, &case_name(layout, load), &name, round, measured)?;
+                let measured = Loads { level, far: &far, quota }.measure(load);
+                bench.record_round(
+                    (NAME, &case_name(layout, load)),
+                    round,
+                    [(&*name, measured)],
+                )?;
             }
             bench.step(&format!("{NAME}, {}, {name}", layout.name()));
         }

@@ -12,7 +12,7 @@ pub(crate) mod deployment;
 pub(crate) mod figures;
 mod nodes;
 mod plan;
-pub(crate) mod production;
+mod production;
 mod schedule;
 pub(crate) mod streams;
 pub(crate) mod tally;
@@ -21,7 +21,8 @@ mod trial;
 use std::path::PathBuf;
 
 use anyhow::Result;
-use rustbalance_lab::{Lab, LabOptions, Size};
+use kit::{Lab, LabOptions};
+use rustbalance_lab::Size;
 
 use self::case::{Case, Program};
 use self::plan::Plan;
@@ -79,25 +80,17 @@ pub(crate) fn steps(level: Level, options: &Options, cases: &[Case]) -> usize {
 
 /// Measures one program at a time, except in `production`. `rounds` is the number of events in a
 /// case with one event.
-///
-/// # Errors
-/// When no lab starts, or results cannot be written.
 pub(crate) fn run(
     bench: &mut Bench,
     options: &Options,
     cases: &[Case],
     rounds: Option<usize>,
 ) -> Result<()> {
-    if !nix::unistd::geteuid().is_root() {
-        bench.say("steady is left out: a network namespace needs root");
-        return Ok(());
-    }
     let is_smoke = bench.level == Level::Smoke;
     let with_defence = LabOptions { size: Size::Full, netns: true, ..LabOptions::default() };
     let lab = if is_smoke { bench.site.lab.handle()? } else { Lab::start(with_defence)? };
-    let binary = bench.site.rustbalance.clone();
     for (case, program) in options.trials(bench.level, cases) {
-        let plan = Plan { case, program, options, rounds, is_smoke, binary: &binary };
+        let plan = Plan { case, program, options, rounds, is_smoke };
         bench.say(&format!("{NAME}, {case}, {}, seed {}", program.name(), options.seed));
         let measured = match case {
             Case::Production => production::run(&lab.handle()?, &plan),
@@ -107,7 +100,7 @@ pub(crate) fn run(
         for (program, periods) in measured.unwrap_or_else(void) {
             for (round, (event, values)) in periods.into_iter().enumerate() {
                 let case = format!("{case}: {event}");
-                bench.record_result(NAME, &case, program.name(), round, values)?;
+                bench.record_round((NAME, &case), round, [(program.name(), values)])?;
             }
         }
         bench.step(&format!("{NAME}, {case}, {}", program.name()));

@@ -10,8 +10,6 @@ pub(crate) mod figures;
 mod search;
 mod subjects;
 
-use std::path::Path;
-
 use anyhow::Result;
 use rustbalance_lab::limited::LimitedNetwork;
 use rustbalance_lab::quota;
@@ -19,8 +17,7 @@ use rustbalance_lab::quota;
 use self::draw::{Draw, Population};
 use self::search::Search;
 use self::subjects::Contender;
-use crate::bench::Level;
-use crate::sample::{Sample, Values};
+use crate::bench::{Bench, Inputs, Level};
 use crate::site::Site;
 use crate::turns;
 
@@ -82,21 +79,18 @@ fn parse_row(text: &str) -> Result<Row, &'static str> {
     ROWS.into_iter().find(|row| row.guards().to_string() == text).ok_or("write 2, 8 or 32")
 }
 
-/// Measures so many `draws`, which `seed` decides, and gives each sample to `record`.
-///
-/// # Errors
-/// When the network does not start, or `record` fails. A subject that fails gives a void sample.
+/// Measures the draws, which `seed` decides. A subject that fails gives a void sample.
 pub(crate) fn run(
-    level: Level,
+    bench: &mut Bench,
     options: &Options,
-    (draws, seed): (Option<usize>, u64),
-    (binary, other): (&Path, Option<&Path>),
-    record: &mut dyn FnMut(Sample) -> Result<()>,
+    inputs: Inputs<'_>,
+    seed: u64,
 ) -> Result<()> {
+    let Inputs { level, rounds, other, .. } = inputs;
     let is_smoke = level == Level::Smoke;
     let population = if is_smoke { Population::smallest() } else { Population::whole() };
     let network = LimitedNetwork::start(&population.bandwidths_kb(), draw::MEDIAN_KB)?;
-    let site = Site::start(network.lab.handle()?, level, binary, &network.client_torrc())?;
+    let site = Site::start(network.lab.handle()?, level, &network.client_torrc())?;
     let mut turns = Vec::new();
     for row in if is_smoke { &ROWS[..1] } else { &options.guards[..] } {
         let contenders = if is_smoke { &[Contender::Ours] } else { &options.subjects[..] };
@@ -105,28 +99,19 @@ pub(crate) fn run(
     }
     // A smoke run works without root too.
     let has_quota = !is_smoke || quota::is_available();
-    let percent =
-        has_quota.then_some(level.pick(50.0, 100.0 / f64::from(SCALE), 100.0 / f64::from(SCALE)));
-    let draws = draws.unwrap_or(level.pick(1, 5, 5));
+    let percent = has_quota.then_some(if is_smoke { 50.0 } else { 100.0 / f64::from(SCALE) });
+    let draws = rounds.unwrap_or(level.pick(1, 5, 5));
     for round in options.first_draw..options.first_draw + draws {
         let draw = Draw::new(&population, network.limited(), seed.wrapping_add(round as u64));
         for turn in turns::order(turns.len(), round, seed) {
             let (row, contender) = turns[turn];
-            let subject = contender.name().to_owned();
-            eprintln!("{NAME}: draw {round}, {}, {subject}", row.case());
-            let measured = contender.start(row, &draw, (&network, &site), other, percent).and_then(
-                |running| {
-                    let limits = contender.limits(row, &draw);
-                    let cores = contender.cores(row);
-                    Search { site: &site, subject: &running.subject, level, cores, limits }.run()
-                },
-            );
-            let (values, void) = match measured {
-                Ok(values) => (values, None),
-                Err(error) => (Values::new(), Some(format!("{subject}: {error:#}"))),
-            };
-            void.iter().for_each(|why| eprintln!("{NAME}: void: {why}"));
-            record(Sample { suite: NAME, case: row.case(), subject, round, values, void })?;
+            eprintln!("{NAME}: draw {round}, {}, {}", row.case(), contender.name());
+            let (limits, cores) = (contender.limits(row, &draw), contender.cores(row));
+            let running = contender.start(row, &draw, (&network, &site), other, percent);
+            let measured = running.and_then(|running| {
+                Search { site: &site, subject: &running.subject, level, cores, limits }.run()
+            });
+            bench.record_round((NAME, &row.case()), round, [(contender.name(), measured)])?;
         }
     }
     Ok(())

@@ -1,7 +1,6 @@
 //! `wire`: single onion mode. What a byte costs in the lab beside C tor in the same mode, and what
 //! it costs at a far end that is cheap enough to keep a core busy.
 
-use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use anyhow::Result;
@@ -10,8 +9,9 @@ use serde_json::json;
 
 use super::bytes;
 use crate::bench::Bench;
-use crate::far_end::{FarEnd, Mode, Setup};
-use crate::sample::{Sample, summary};
+use crate::far_end::{self, FarEnd, Mode, Setup};
+use crate::report::section;
+use crate::sample::{Sample, median};
 use crate::subject::Kind;
 
 /// The suite's name.
@@ -37,22 +37,17 @@ pub(crate) fn steps(rounds: usize) -> usize {
     rounds + 1
 }
 
-/// Measure.
-///
-/// # Errors
-/// When a subject does not start, or results cannot be written.
 pub(crate) fn run(bench: &mut Bench, rounds: usize) -> Result<()> {
-    bench.site.program("far-end")?;
+    far_end::program()?;
     in_the_lab(bench, rounds)?;
     rate(bench, rounds)
 }
 
 /// Returns each bound's name and value.
 pub(crate) fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 2] {
-    let floor = summary(samples, NAME, RATE, &SINGLE_ONIONS, "times_floor");
     [
         ("wire.lab", Kind::SingleOnion.times_c_tor(samples, (NAME, LAB), BYTE)),
-        ("wire.floor", floor.map(|floor| floor.median)),
+        ("wire.floor", median(samples, (NAME, RATE), &SINGLE_ONIONS, "times_floor")),
     ]
 }
 
@@ -60,19 +55,16 @@ pub(crate) fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 2] {
 pub(crate) fn report(samples: &[Sample]) -> String {
     let mut rows = String::new();
     for (mode, subjects) in [("vanguards full", &[FULL][..]), ("single onion", &SINGLE_ONIONS)] {
-        let median = |figure| Some(summary(samples, NAME, RATE, subjects, figure)?.median);
+        let median = |figure| median(samples, (NAME, RATE), subjects, figure);
         let (Some(ns), Some(reached)) = (median(BYTE), median("gbps")) else { continue };
         let (gbps, cores) = (8.0 / ns, 10.0 * ns / 8.0);
         let _ = writeln!(rows, "| {mode} | {ns:.2} | {reached:.2} | *{gbps:.2}* | *{cores:.1}* |");
     }
-    if rows.is_empty() {
-        return rows;
-    }
-    format!(
-        "\n## A core's rate\n\nFigures in italics are a *calculation* from the CPU for a byte, for \
-         cores that share nothing and run no backend.\n\n| mode | CPU for a byte, ns | \
-         Gbit/s reached | *Gbit/s for a core* | *cores for 10 Gbit/s* |\n\
-         |---|---|---|---|---|\n{rows}"
+    section(
+        "A core's rate\n\nFigures in italics are a *calculation* from the CPU for a byte, for \
+         cores that share nothing and run no backend.",
+        "mode | CPU for a byte, ns | Gbit/s reached | *Gbit/s for a core* | *cores for 10 Gbit/s*",
+        &rows,
     )
 }
 
@@ -87,19 +79,16 @@ fn in_the_lab(bench: &mut Bench, rounds: usize) -> Result<()> {
 /// Bytes as fast as the far end takes them.
 fn rate(bench: &mut Bench, rounds: usize) -> Result<()> {
     let (users, bytes) = bench.level.pick((8, 250_000), (64, 4_000_000), (64, 12_000_000));
-    let (mut fars, mut subjects) = (BTreeMap::new(), Vec::new());
+    let mut fars = Vec::new();
     for name in [FULL].into_iter().chain(SINGLE_ONIONS).take(bench.level.pick(2, 3, 3)) {
         let setup = Setup::new(if name == FULL { Mode::Full } else { Mode::SingleOnion }, 100);
-        let (far, subject) = FarEnd::start(&bench.site, name, &bench.site.rustbalance, setup)?;
-        setup.check_paths(&far.join(&subject, users, users / 4)?)?;
-        fars.insert(name, far);
-        subjects.push(subject);
+        let far = FarEnd::start(&bench.site.lab, name, None, setup)?;
+        far.join_and_check_paths(users, users / 4)?;
+        fars.push(far);
     }
-    let command = json!({ "fetch": { "first": 0, "users": users, "bytes": bytes } });
-    bench.interleave(NAME, RATE, rounds, &subjects, |_, subject| {
-        let far = &fars[&*subject.name];
-        let mut values = far.cost_of_bytes(subject, &command, users * bytes)?;
-        if subject.name != FULL {
+    bench.interleave((NAME, RATE), rounds, &fars, |_, far| {
+        let mut values = far.cost_of_bytes("fetch", json!({ "users": users, "bytes": bytes }))?;
+        if far.setup.mode == Mode::SingleOnion {
             values.extend(far.floor()?);
             values.insert("times_floor", values[BYTE] / values["floor_ns_per_byte"]);
         }

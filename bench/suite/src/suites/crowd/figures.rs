@@ -10,7 +10,8 @@ use super::NAME;
 use super::plan::{CROWDS, CrowdCase, CrowdSubject, LOADS, WITH_ROOM};
 use crate::cost::{BUSY, FULL_PERCENT};
 use crate::plot::{self, Curves};
-use crate::sample::{Sample, summary};
+use crate::report::section;
+use crate::sample::{self, Sample, of_case};
 
 /// The pages that arrived whole.
 pub(super) const WHOLE: &str = "whole_pages";
@@ -32,83 +33,41 @@ pub(super) const LIMIT_USED: &str = "limit_used_percent";
 /// The cases in which pages of one piece meet the full rate.
 const LIMITS: [CrowdCase; 2] = [CrowdCase::Uplink, CrowdCase::Guards];
 
-/// A bound on the worst value of one figure.
-struct CrowdBound {
-    name: &'static str,
-    cases: &'static [CrowdCase],
-    loads: &'static [f64],
-    figure: &'static str,
-    /// Returns the worse of two values.
-    worse: fn(f64, f64) -> f64,
-}
+/// A bound's name, cases and loads, and the figure whose worst value counts.
+#[derive(Clone, Copy)]
+struct CrowdBound(&'static str, &'static [CrowdCase], &'static [f64], &'static str);
 
 const BOUNDS: [CrowdBound; 6] = [
-    CrowdBound {
-        name: "crowd.uplink",
-        cases: &[CrowdCase::Uplink],
-        loads: &CROWDS,
-        figure: OF_WHAT_FITS,
-        worse: f64::min,
-    },
-    CrowdBound {
-        name: "crowd.guards",
-        cases: &[CrowdCase::Guards],
-        loads: &CROWDS,
-        figure: OF_WHAT_FITS,
-        worse: f64::min,
-    },
-    CrowdBound {
-        name: "crowd.small-pages",
-        cases: &LIMITS,
-        loads: &CROWDS,
-        figure: SMALL_SERVED,
-        worse: f64::min,
-    },
-    CrowdBound {
-        name: "crowd.recovery",
-        cases: &LIMITS,
-        loads: &CROWDS,
-        figure: RECOVERY,
-        worse: f64::max,
-    },
-    CrowdBound {
-        name: "crowd.one-guard",
-        cases: &[CrowdCase::OneGuard],
-        loads: &[WITH_ROOM],
-        figure: LOST,
-        worse: f64::max,
-    },
-    CrowdBound {
-        name: "crowd.with-room",
-        cases: &LIMITS,
-        loads: &[WITH_ROOM],
-        figure: LOST,
-        worse: f64::max,
-    },
+    CrowdBound("crowd.uplink", &[CrowdCase::Uplink], &CROWDS, OF_WHAT_FITS),
+    CrowdBound("crowd.guards", &[CrowdCase::Guards], &CROWDS, OF_WHAT_FITS),
+    CrowdBound("crowd.small-pages", &LIMITS, &CROWDS, SMALL_SERVED),
+    CrowdBound("crowd.recovery", &LIMITS, &CROWDS, RECOVERY),
+    CrowdBound("crowd.one-guard", &[CrowdCase::OneGuard], &[WITH_ROOM], LOST),
+    CrowdBound("crowd.with-room", &LIMITS, &[WITH_ROOM], LOST),
 ];
 
 /// Returns each bound's name and value.
 pub(crate) fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 6] {
-    BOUNDS.map(|bound| (bound.name, bound.worst(samples)))
+    BOUNDS.map(|bound| {
+        // A load without a figure might have been the worst.
+        let figures: Option<Vec<f64>> = bound.figures(samples).into_iter().collect();
+        (bound.name(), figures.and_then(|figures| bound.worst(figures)))
+    })
 }
 
 /// Returns the worst value of the bound `name` among the loads that are not void. A void load can
 /// only make that worse.
 pub(crate) fn worst_valid(name: &str, samples: &[Sample]) -> Option<f64> {
-    let bound = BOUNDS.iter().find(|bound| bound.name == name)?;
-    let of = |case: &String| median(samples, case, CrowdSubject::Ours, bound.figure);
-    bound.cases_in(samples).iter().filter_map(of).reduce(bound.worse)
+    let bound = BOUNDS.iter().find(|bound| bound.name() == name)?;
+    bound.worst(bound.figures(samples).into_iter().flatten())
 }
 
 /// Returns whether the run had none of the cases and loads of the bound `name` for RustBalance.
 pub(crate) fn is_left_out(name: &str, samples: &[Sample]) -> bool {
-    BOUNDS.iter().any(|bound| bound.name == name && bound.cases_in(samples).is_empty())
+    BOUNDS.iter().any(|bound| bound.name() == name && bound.figures(samples).is_empty())
 }
 
 /// Returns the table for the report's first page, and draws its picture; empty without a run.
-///
-/// # Errors
-/// When the picture cannot be written.
 pub(crate) fn report(dir: &Path, samples: &[Sample]) -> Result<String> {
     let mut rows = String::new();
     for case in CrowdCase::value_variants() {
@@ -124,14 +83,11 @@ pub(crate) fn report(dir: &Path, samples: &[Sample]) -> Result<String> {
             }
         }
     }
-    if rows.is_empty() {
-        return Ok(String::new());
-    }
-    let mut text = format!(
-        "\n## A crowd\n\nThe load is a multiple of the pages that fit through the limit.\n\n\
-         | case | load | subject | whole pages | % of what fits | lost, % | small pages served, % \
-         | recovery, s | status says full after, s | limit used, % | CPUs busy, % |\n\
-         |---|---|---|---|---|---|---|---|---|---|---|\n{rows}"
+    let mut text = section(
+        "A crowd\n\nThe load is a multiple of the pages that fit through the limit.",
+        "case | load | subject | whole pages | % of what fits | lost, % | small pages served, % | \
+         recovery, s | status says full after, s | limit used, % | CPUs busy, %",
+        &rows,
     );
     let mut panels =
         Vec::from([LIMITS[0], LIMITS[1], CrowdCase::Browsers].map(|case| curves(samples, case)));
@@ -146,32 +102,36 @@ pub(crate) fn report(dir: &Path, samples: &[Sample]) -> Result<String> {
 }
 
 impl CrowdBound {
-    /// Returns the cases of its samples that the run had for RustBalance, void ones included.
-    fn cases_in(&self, samples: &[Sample]) -> Vec<String> {
-        let was_run = |case: &String| was_run(samples, case, CrowdSubject::Ours);
-        let mut cases = Vec::new();
-        for case in self.cases {
-            let mut run = self.loads.iter().map(|load| case.name_at(*load)).filter(was_run);
-            // Only the last load of a trial has a recovery.
-            if self.figure == RECOVERY { cases.extend(run.next_back()) } else { cases.extend(run) }
-        }
-        cases
+    fn name(self) -> &'static str {
+        self.0
     }
 
-    /// Returns `None` if one of these cases has no figure: that one might have been the worst.
-    fn worst(&self, samples: &[Sample]) -> Option<f64> {
-        let of = |case: &String| median(samples, case, CrowdSubject::Ours, self.figure);
-        let figures: Option<Vec<f64>> = self.cases_in(samples).iter().map(of).collect();
-        figures?.into_iter().reduce(self.worse)
+    /// Returns RustBalance's figure at each of the loads that the run had; `None` for a void one.
+    fn figures(self, samples: &[Sample]) -> Vec<Option<f64>> {
+        let CrowdBound(_, cases, loads, figure) = self;
+        let was_run = |case: &String| was_run(samples, case, CrowdSubject::Ours);
+        let mut names = Vec::new();
+        for case in cases {
+            let mut run = loads.iter().map(|load| case.name_at(*load)).filter(was_run);
+            // Only the last load of a trial has a recovery.
+            if figure == RECOVERY { names.extend(run.next_back()) } else { names.extend(run) }
+        }
+        names.iter().map(|case| median(samples, case, CrowdSubject::Ours, figure)).collect()
+    }
+
+    fn worst(self, figures: impl IntoIterator<Item = f64>) -> Option<f64> {
+        let CrowdBound(.., figure) = self;
+        let worse = if [RECOVERY, LOST].contains(&figure) { f64::max } else { f64::min };
+        figures.into_iter().reduce(worse)
     }
 }
 
 fn was_run(samples: &[Sample], case: &str, subject: CrowdSubject) -> bool {
-    samples.iter().any(|one| one.suite == NAME && one.case == case && one.subject == subject.name())
+    of_case(samples, (NAME, case)).any(|one| one.subject == subject.name())
 }
 
 fn median(samples: &[Sample], case: &str, subject: CrowdSubject, figure: &str) -> Option<f64> {
-    Some(summary(samples, NAME, case, &[subject.name()], figure)?.median)
+    sample::median(samples, (NAME, case), &[subject.name()], figure)
 }
 
 /// Returns the figures of one row of the table; `None` if each of its rounds is void.
@@ -214,14 +174,8 @@ mod tests {
     };
 
     fn uplink(load: f64, values: &[(&'static str, f64)]) -> Sample {
-        Sample {
-            suite: NAME,
-            case: CrowdCase::Uplink.name_at(load),
-            subject: CrowdSubject::Ours.name().to_owned(),
-            round: 0,
-            values: values.iter().copied().collect(),
-            void: None,
-        }
+        let case = CrowdCase::Uplink.name_at(load);
+        Sample::new((NAME, &case), CrowdSubject::Ours.name(), 0, values.iter().copied())
     }
 
     #[test]
@@ -241,10 +195,10 @@ mod tests {
 
     #[test]
     fn the_table_shows_a_full_machine_and_a_recovery_that_did_not_come() {
-        let dir = tempfile::tempdir().expect("a directory");
+        let place = kit::Place::new();
         let values = [(OF_WHAT_FITS, 3.0), (RECOVERY, 35.0), (HAS_RECOVERED, 0.0), (BUSY, 97.0)];
-        let text = report(dir.path(), &[uplink(4.0, &values)]).expect("it is drawn");
+        let text = report(&place.path(""), &[uplink(4.0, &values)]).expect("the picture is drawn");
         assert!(text.contains("| over 35 |  |  | 97, **the machine was full** |"), "{text}");
-        assert!(dir.path().join("crowd.svg").exists());
+        assert!(place.path("crowd.svg").exists());
     }
 }

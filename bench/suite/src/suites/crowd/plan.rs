@@ -79,9 +79,7 @@ pub(crate) struct Timing {
 /// One subject in one case.
 #[derive(Clone, Debug)]
 pub(crate) struct CrowdPlan {
-    /// The case.
     pub case: CrowdCase,
-    /// The subject.
     pub subject: CrowdSubject,
     /// The loads, which follow each other without a pause.
     pub loads: Vec<f64>,
@@ -89,7 +87,6 @@ pub(crate) struct CrowdPlan {
     pub bytes_per_second: u32,
     /// The number of its own pair of guards, if it limits a guard.
     pub guard_pair: Option<usize>,
-    /// The times.
     pub timing: Timing,
 }
 

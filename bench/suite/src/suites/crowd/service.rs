@@ -1,24 +1,21 @@
 //! A service of `crowd`: its machine and limit, its web server, and its visitors' C tor processes.
 
-use std::fs::File;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 
 use anyhow::{Context as _, Result};
-use rustbalance_lab::open_loop::PORT;
+use kit::{Client, Lab, Process, Value};
+use rustbalance_lab::ClientCheck;
 use rustbalance_lab::rough::{Machine, Rough, RoughRelay};
-use rustbalance_lab::{Client, ClientCheck, Lab, require, wait_until};
-use serde_json::Value;
 
-use super::Inputs;
 use super::plan::{
     CrowdCase, CrowdPlan, CrowdSubject, OBJECTS, PACKET_BYTES, PAGE_BYTES, SMALL_BYTES,
 };
-use crate::inside;
-use crate::suites::far::side_by_side;
-use crate::suites::rough::subject::start_configured;
-use crate::suites::steady::production::{BACKENDS, recipe};
+use crate::bench::Inputs;
+use crate::processes::wait;
+use crate::site::WEB;
+use crate::threads::try_side_by_side;
+use crate::{ours, recipe};
 
 /// A page in one piece.
 pub(crate) const PAGE: SiteFile = SiteFile { path: "/page", bytes: PAGE_BYTES };
@@ -31,21 +28,17 @@ const HEALTH: SiteFile = SiteFile { path: "/healthz", bytes: 2 };
 
 /// The SOCKS port of the first client process, in the namespace of the clients' machine.
 const FIRST_SOCKS_PORT: u16 = 9050;
-/// The longest wait for a first page.
-const START_SECONDS_MAX: u64 = 240;
 
 /// A file of the web site.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SiteFile {
     /// Its path in a request.
     pub path: &'static str,
-    /// Its size.
     bytes: usize,
 }
 
 /// A running service, which ends with this.
 pub(crate) struct CrowdService<'a> {
-    /// Its trial.
     pub plan: &'a CrowdPlan,
     /// Its address, with `.onion`.
     pub onion: String,
@@ -53,19 +46,14 @@ pub(crate) struct CrowdService<'a> {
     pub clients: Vec<Client>,
     /// Their SOCKS ports, in their own network namespace.
     pub socks: Vec<SocketAddr>,
-    /// Their control.
     pub check: ClientCheck,
     /// The directory for its logs.
     pub logs: PathBuf,
-    /// The program and its configuration file, unless it is C tor.
-    rustbalance: Option<(&'a Path, PathBuf)>,
-    /// The network.
+    /// Its process, unless it is C tor.
+    process: Option<Process>,
     rough: &'a Rough,
-    /// Its two guards.
     guards: &'a [RoughRelay],
-    /// Its machine.
     machine: Machine,
-    /// The clients' machine.
     _clients_machine: Machine,
 }
 
@@ -92,7 +80,7 @@ impl<'a> CrowdService<'a> {
     pub(crate) fn start(
         rough: &'a Rough,
         plan: &'a CrowdPlan,
-        inputs: Inputs<'a>,
+        inputs: Inputs<'_>,
         round: usize,
     ) -> Result<CrowdService<'a>> {
         let machine = rough.machine()?;
@@ -102,20 +90,22 @@ impl<'a> CrowdService<'a> {
         let name = format!("crowd-{:?}-{:?}-{round}", plan.case, plan.subject).to_lowercase();
         let logs = std::path::absolute(inputs.logs.unwrap_or(machine.lab.dir()).join(name))?;
         std::fs::create_dir_all(&logs)?;
-        let binary = match plan.subject {
-            CrowdSubject::Ours => Some(inputs.binary),
-            CrowdSubject::Other => Some(inputs.other.context("there is no --other")?),
-            CrowdSubject::CTor => None,
-        };
         let start_subject = || -> Result<_> {
-            let Some(binary) = binary else {
-                let ports = BACKENDS[..2].iter().map(|backend| (PORT, (*backend).to_owned()));
-                return Ok((None, rough.c_tor_behind(&machine, ports.collect(), guards)?.hostname));
+            let config = match plan.subject {
+                CrowdSubject::Ours => recipe::config()?,
+                CrowdSubject::Other => {
+                    recipe::config()?.binary(inputs.other.context("no --other")?)
+                }
+                CrowdSubject::CTor => {
+                    let tor = rough.c_tor_behind(&machine, recipe::c_tor_ports(), guards)?;
+                    return Ok((tor.hostname, None));
+                }
             };
-            rough.assign_roles_behind(&machine.lab.dir().join("state"), guards)?;
-            let log = logs.join("rustbalance.log");
-            let ours = start_configured(&machine.lab, binary, &recipe("toml")?, &log)?;
-            Ok((Some((binary, ours.config)), ours.onion))
+            let place = ours::place(&machine.lab);
+            rough.assign_roles_behind(&place.path("state"), guards)?;
+            let config = ours::logging(config, Some(&logs), "rustbalance.log")?;
+            let process = ours::start(&config, &machine.lab, &place)?;
+            Ok((process.onion.clone(), Some(process)))
         };
         let port = |number| SocketAddr::from(([127, 0, 0, 1], FIRST_SOCKS_PORT + number));
         let socks = Vec::from_iter((0..inputs.level.pick(1, 3, 3)).map(port));
@@ -124,12 +114,13 @@ impl<'a> CrowdService<'a> {
             let clients = scope.spawn(|| rough.clients_with(&torrcs));
             (start_subject(), clients.join().expect("no start panics"))
         });
-        let (rustbalance, onion) = subject?;
+        let (onion, process) = subject?;
         let (clients_machine, clients) = clients?;
         let check = ClientCheck::start(&clients_machine.lab, &clients)?;
-        side_by_side(&clients, |client| wait_until_served(client, &onion))
-            .into_iter()
-            .collect::<Result<()>>()?;
+        try_side_by_side(&clients, |client| {
+            let page = || client.fetch_fresh(&onion, WEB, HEALTH.path);
+            wait("a first page", || page().is_ok_and(|page| page.status == 200))
+        })?;
         Ok(CrowdService {
             plan,
             onion,
@@ -137,7 +128,7 @@ impl<'a> CrowdService<'a> {
             socks,
             check,
             logs,
-            rustbalance,
+            process,
             rough,
             guards,
             machine,
@@ -174,8 +165,7 @@ impl<'a> CrowdService<'a> {
 
     /// Returns RustBalance's status; `None` for C tor, or if the process does not answer.
     pub(crate) fn status(&self) -> Option<Value> {
-        let (binary, config) = self.rustbalance.as_ref()?;
-        inside::status(binary, config).ok()
+        self.process.as_ref()?.try_status()
     }
 }
 
@@ -195,26 +185,14 @@ fn set_limit(plan: &CrowdPlan, machine: &Machine, guards: &[RoughRelay]) -> Resu
 
 /// Starts an nginx that is sized as the manual says, and serves the files as both of its backends.
 fn start_web_server(lab: &Lab) -> Result<()> {
-    require(&["nginx"])?;
     let dir = lab.dir().join("site");
     std::fs::create_dir_all(&dir)?;
     for file in [PAGE, SMALL_PAGE, OBJECT, HEALTH] {
         std::fs::write(dir.join(&file.path[1..]), file.content())?;
     }
-    let [first, second, _] = BACKENDS;
-    let text = format!(
-        "{}daemon off; master_process off; user root; pid nginx.pid;\n\
-         http {{ access_log off; server {{ listen {first}; listen {second}; root .; }} }}\n",
-        recipe("nginx")?
-    );
-    std::fs::write(dir.join("nginx.conf"), text)?;
-    let log = dir.join("log");
-    let mut command = lab.command("nginx");
-    command.args(["-p", ".", "-c", "nginx.conf", "-e", "stderr"]).current_dir(&dir);
-    lab.keep(command.stdin(Stdio::null()).stderr(File::create(&log)?).spawn()?.id())?;
-    // nginx writes this file after it has opened its ports.
-    wait_until("nginx listens", START_SECONDS_MAX, || dir.join("nginx.pid").exists().then_some(()))
-        .with_context(|| std::fs::read_to_string(&log).unwrap_or_default())
+    let [first, second, _] = recipe::BACKENDS;
+    let http = format!("server {{ listen {first}; listen {second}; root .; }}");
+    recipe::start_nginx(lab, &dir, "master_process off;", &http)
 }
 
 /// A process stands for many visitors, who would not share guards. With guards it can hold the
@@ -222,11 +200,4 @@ fn start_web_server(lab: &Lab) -> Result<()> {
 fn client_torrc(socks: SocketAddr, logs: &Path) -> String {
     let log = logs.join(format!("client-{}.log", socks.port() - FIRST_SOCKS_PORT));
     format!("SocksPort {socks}\nUseEntryGuards 0\nLog notice file {}", log.display())
-}
-
-fn wait_until_served(client: &Client, onion: &str) -> Result<()> {
-    wait_until("a first page", START_SECONDS_MAX, || {
-        let answer = client.fetch_fresh(onion, PORT, HEALTH.path).ok()?;
-        (answer.status == 200).then_some(())
-    })
 }

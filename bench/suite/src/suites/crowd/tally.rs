@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::figures::{HAS_RECOVERED, LOST, OF_WHAT_FITS, RECOVERY, SMALL_SERVED, WHOLE};
 use super::plan::CrowdPlan;
-use crate::sample::{Summary, Values};
+use crate::sample::{Values, median_of};
 
 /// The fewest visitors that can show a recovery: 95 % of them allow for one loss.
 const RECOVERY_VISITORS: usize = 20;
@@ -119,8 +119,7 @@ fn percent(part: usize, all: usize) -> f64 {
 /// Returns the median time of the pages that arrived.
 fn median_seconds(attempts: &[Attempt]) -> Option<f64> {
     let arrived = attempts.iter().filter(|attempt| attempt.is_served());
-    let seconds = arrived.map(|attempt| attempt.ended.saturating_sub(attempt.begun).as_secs_f64());
-    Some(Summary::of(&Vec::from_iter(seconds))?.median)
+    median_of(arrived.map(|attempt| attempt.ended.saturating_sub(attempt.begun).as_secs_f64()))
 }
 
 #[cfg(test)]

@@ -6,16 +6,12 @@
 //!   counted          ----    ----    ----    ----
 //! ```
 
-use std::fs::File;
 use std::ops::Range;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use nix::sched::{CloneFlags, setns};
-use rustbalance_load::{
-    Browser, Circuits, Failure, Load, Observer, Plan, Sample, limits, run_browsers, run_until,
-};
+use rustbalance_load::{Browser, Circuits, Failure, Plan};
 use sha2::{Digest as _, Sha256};
 
 use super::NAME;
@@ -24,9 +20,10 @@ use super::plan::{AFTERWARDS, CrowdCase, OBJECTS};
 use super::service::{CrowdService, OBJECT, PAGE, SMALL_PAGE, SentBytes, SiteFile};
 use super::tally::{self, Attempt, has_full_link};
 use crate::bench::Level;
-use crate::cost::{BUSY, machine_busy};
+use crate::browsers;
+use crate::cost::{BUSY, machine_busy, percent_of_machine};
 use crate::sample::{STUCK, Values};
-use crate::suites::steady::production::sleep_until;
+use crate::threads::sleep_until;
 
 /// Occasional small pages a second.
 const SMALL_RATE: f64 = 0.5;
@@ -49,12 +46,6 @@ struct Arrivals {
     span: Range<Duration>,
     /// Whether they follow a crowd, and so stop coming once they are served.
     ends_at_recovery: bool,
-}
-
-/// Adds the visits of one [`Arrivals`] to its trial.
-struct AttemptLog<'a> {
-    trial: &'a CrowdTrial<'a>,
-    arrivals: &'a Arrivals,
 }
 
 /// The counters at one instant.
@@ -132,38 +123,32 @@ impl CrowdTrial<'_> {
     fn send(&self, arrivals: &Arrivals) -> Result<()> {
         let CrowdService { plan, onion, clients, socks, .. } = self.service;
         let Arrivals { file, per_second, span, ends_at_recovery } = arrivals;
-        setns(File::open(format!("/proc/{}/ns/net", clients[0].pid()))?, CloneFlags::CLONE_NEWNET)?;
         let load = Plan {
-            clients: limits::CLIENTS_MAX,
-            requests: limits::REQUESTS_MAX,
-            load: Load::Open { rate: *per_second },
             circuits: Circuits::Fresh,
             duration: span.end - span.start,
             timeout: plan.timing.patience,
             expect_sha256: Some(Sha256::digest(file.content()).into()),
-            ..Plan::new(socks.clone(), format!("http://{onion}{}", file.path).parse()?)
+            ..browsers::plan(socks, &format!("http://{onion}{}", file.path), *per_second)?
         };
         let stop = async {
             while !ends_at_recovery || tally::recovery(&self.attempts(), span.start).is_none() {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let mut log = AttemptLog { trial: self, arrivals };
+        let assets = vec![OBJECT.path.parse()?; OBJECTS - 1];
+        let browser =
+            Browser { assets, pages: 1, pause: Duration::ZERO, websocket: None, download: None };
         sleep_until(self.begun + span.start);
-        if *file == OBJECT {
-            let browser = Browser {
-                assets: vec![OBJECT.path.parse()?; OBJECTS - 1],
-                pages: 1,
-                pause: Duration::ZERO,
-                websocket: None,
-                download: None,
-            };
-            runtime.block_on(run_browsers(load, browser, &mut log, stop))?;
-        } else {
-            runtime.block_on(run_until(load, &mut log, stop))?;
-        }
-        Ok(())
+        browsers::send(&clients[0], load, (*file == OBJECT).then_some(browser), stop, |sample| {
+            self.attempts.lock().unwrap_or_else(PoisonError::into_inner).push(Attempt {
+                is_small: *file == SMALL_PAGE,
+                number: (sample.intended.as_secs_f64() * per_second).round() as usize,
+                begun: span.start + sample.intended,
+                ended: span.start + sample.ended,
+                bytes: sample.bytes,
+                outcome: sample.outcome,
+            });
+        })
     }
 
     /// Waits for the end of a load. Returns how busy the CPUs and the links were while it counted.
@@ -180,9 +165,8 @@ impl CrowdTrial<'_> {
             }
         });
         let seconds = (last.read_at - first.read_at).as_secs_f64();
-        let cpus = std::thread::available_parallelism().map_or(1, usize::from) as f64;
-        let busy = last.machine_busy.saturating_sub(first.machine_busy).as_secs_f64();
-        let busy = 100.0 * busy / seconds / cpus;
+        let busy =
+            percent_of_machine(last.machine_busy.saturating_sub(first.machine_busy), seconds);
         let limit_bytes = f64::from(plan.limit_bytes_per_second()) * seconds;
         let all = (last.sent.all - first.sent.all) as f64;
         let to_guards = (last.sent.guards - first.sent.guards) as f64;
@@ -225,20 +209,5 @@ impl CrowdTrial<'_> {
         let mut attempts = self.attempts.lock().unwrap_or_else(PoisonError::into_inner).clone();
         attempts.sort_by_key(|attempt| attempt.begun);
         attempts
-    }
-}
-
-impl Observer for AttemptLog<'_> {
-    fn sample(&mut self, sample: &Sample) {
-        let Arrivals { file, per_second, span, .. } = self.arrivals;
-        let attempt = Attempt {
-            is_small: *file == SMALL_PAGE,
-            number: (sample.intended.as_secs_f64() * per_second).round() as usize,
-            begun: span.start + sample.intended,
-            ended: span.start + sample.ended,
-            bytes: sample.bytes,
-            outcome: sample.outcome,
-        };
-        self.trial.attempts.lock().unwrap_or_else(PoisonError::into_inner).push(attempt);
     }
 }

@@ -4,7 +4,8 @@ use std::fmt::Write as _;
 
 use super::{AT_REST, BUSY, DOWNLOAD, FIRST_PAGE, FULL_LINK, NAME, SIXTEEN, TOGETHER};
 use crate::bench::{AGAIN, C_TORS};
-use crate::sample::{Sample, summary};
+use crate::report::section;
+use crate::sample::{Sample, median};
 use crate::subject::{Kind, OTHER};
 
 /// The time within which nine of ten first pages arrive.
@@ -53,16 +54,14 @@ pub(crate) fn report(samples: &[Sample]) -> String {
     if !samples.iter().any(|one| one.suite == NAME) {
         return String::new();
     }
-    let mut text = format!(
-        "\n## A visitor's seconds\n\n| | RustBalance | with vanguards lite | C tor | {OTHER} |\n\
-         |---|---|---|---|---|\n"
-    );
+    let mut rows = String::new();
     for row in ROWS {
         let cells = seconds(samples, row)
             .map(|cell| cell.map_or(String::new(), |cell| format!("{cell:.2}")));
-        let _ = writeln!(text, "| {} | {} |", row.0, cells.join(" | "));
+        let _ = writeln!(rows, "| {} | {} |", row.0, cells.join(" | "));
     }
-    text
+    let head = format!("| RustBalance | with vanguards lite | C tor | {OTHER}");
+    section("A visitor's seconds", &head, &rows)
 }
 
 /// Returns a row's median over all services for the default, for lite, for C tor and for `--other`.
@@ -79,5 +78,5 @@ fn seconds(samples: &[Sample], (_, case, figure): (&str, &str, &str)) -> [Option
     let lite = Kind::rustbalance(2).name();
     let other_again = format!("{OTHER}{AGAIN}");
     [&[&default, &default_again, SIXTEEN][..], &[&lite], &C_TORS, &[OTHER, &other_again]]
-        .map(|subjects| Some(summary(samples, NAME, case, subjects, figure)?.median / 1e3))
+        .map(|subjects| Some(median(samples, (NAME, case), subjects, figure)? / 1e3))
 }

@@ -1,23 +1,23 @@
 //! The visitors of `far`. A request that fails counts as one that took the clients' whole patience.
 
-use std::io::{Read as _, Write as _};
+use std::io::Read as _;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
-use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use rustbalance_lab::client::fresh_user;
-use rustbalance_lab::open_loop::PORT;
+use kit::{fresh_user, pause};
 use rustbalance_lab::rough::PATIENCE;
 
 use super::FIRST_PAGE;
 use super::figures::{
     DOWNLOAD_LOST_MS, DOWNLOAD_TIME, FILE_TIME, FIRST_PAGE_P90, PAGE_TIME, SECOND_PAGE,
 };
-use super::stage::{ENDLESS, FILE, LARGE_FILE, PAGE, Service, Stage, side_by_side};
-use crate::sample::Values;
+use super::stage::{ENDLESS, Service, Stage};
+use crate::sample::{self, Values};
+use crate::threads::side_by_side;
 use crate::turns;
+use crate::web::{self, Body};
 
 /// The time between two visits, to whichever service. At this rate the machine has CPU to spare.
 const VISIT_INTERVAL: Duration = Duration::from_millis(240);
@@ -28,27 +28,17 @@ const WARM_UP_INTERVAL: Duration = Duration::from_millis(160);
 /// The service's uplink while downloads fill it: 12 Mbit/s.
 const UPLINK_BYTES_PER_SECOND: u32 = 1_500_000;
 
-/// The milliseconds of some requests.
-struct Times(Vec<f64>);
-
-impl Times {
-    fn of(results: impl IntoIterator<Item = Option<f64>>) -> Times {
-        let lost = 1e3 * PATIENCE.as_secs_f64();
-        let mut times = Vec::from_iter(results.into_iter().map(|ms| ms.unwrap_or(lost)));
-        times.sort_by(f64::total_cmp);
-        Times(times)
-    }
-
-    fn percentile(&self, percent: usize) -> f64 {
-        let place = (self.0.len() - 1) * percent;
-        f64::midpoint(self.0[place / 100], self.0[place.div_ceil(100)])
-    }
+/// Returns a percentile of the milliseconds of some requests.
+fn percentile(results: impl IntoIterator<Item = Option<f64>>, percent: usize) -> f64 {
+    let lost = 1e3 * PATIENCE.as_secs_f64();
+    let times = Vec::from_iter(results.into_iter().map(|ms| ms.unwrap_or(lost)));
+    sample::percentile(&times, percent).expect("each case has a request")
 }
 
 /// Visitors come at a fixed rate. Some come before them, from whose circuits the services learn
 /// their build times.
 pub(super) fn busy(stage: &Stage, services: &[Service]) -> Vec<Values> {
-    visit_all(stage, services, stage.level.pick(1, 30, 30), WARM_UP_INTERVAL, &[PAGE]);
+    visit_all(stage, services, stage.level.pick(1, 30, 30), WARM_UP_INTERVAL, &[&stage.page]);
     visit_times(stage, services, stage.level.pick(1, 30, 30), VISIT_INTERVAL)
 }
 
@@ -59,29 +49,28 @@ pub(super) fn at_rest(stage: &Stage, services: &[Service]) -> Vec<Values> {
 
 /// One visitor of each service fetches a page, and then 20 MiB.
 pub(super) fn download(stage: &Stage, services: &[Service]) -> Vec<Values> {
-    let visits = visit_all(stage, services, 1, VISIT_INTERVAL, &[PAGE, LARGE_FILE]);
+    let visits = visit_all(stage, services, 1, VISIT_INTERVAL, &[&stage.page, &stage.large_file]);
     let figures = |ms: Option<f64>| Values::from([(DOWNLOAD_TIME, ms.unwrap_or(DOWNLOAD_LOST_MS))]);
     visits.iter().map(|visit| figures(visit[1])).collect()
 }
 
-/// So many visitors come to all services in turn for `paths`. Returns the times of the visits
+/// So many visitors come to all services in turn for `files`. Returns the times of the visits
 /// by visitor, and those of a visitor in the order of `services`.
 fn visit_all(
     stage: &Stage,
     services: &[Service],
     count: usize,
     interval: Duration,
-    paths: &[&str],
+    files: &[&Body],
 ) -> Vec<Vec<Option<f64>>> {
     let seed = rand::random();
-    side_by_side(&Vec::from_iter(0..count * services.len()), |number| {
+    side_by_side(0..count * services.len(), |number| {
         let (visitor, index) = (number / services.len(), number % services.len());
         // A client's first visit gets its ready circuits, so the order has to change.
         let place = turns::order(services.len(), visitor, seed)[index];
-        sleep(interval * (visitor * services.len() + place) as u32);
+        pause(interval * (visitor * services.len() + place) as u32);
         let user = fresh_user();
-        let fetch = |path: &&str| stage.fetch(&services[index], visitor, &user, path).ok();
-        Vec::from_iter(paths.iter().map(fetch))
+        Vec::from_iter(files.iter().map(|file| stage.fetch(&services[index], visitor, &user, file)))
     })
 }
 
@@ -92,16 +81,16 @@ fn visit_times(
     count: usize,
     interval: Duration,
 ) -> Vec<Values> {
-    let visits = visit_all(stage, services, count, interval, &[PAGE, PAGE, FILE]);
+    let visits =
+        visit_all(stage, services, count, interval, &[&stage.page, &stage.page, &stage.file]);
     let of_service = |index: usize| {
         let visits = visits.iter().skip(index).step_by(services.len());
-        let [first, second, file] =
-            [0, 1, 2].map(|step| Times::of(visits.clone().map(|visit| visit[step])));
+        let of = |step: usize, percent| percentile(visits.clone().map(|one| one[step]), percent);
         Values::from([
-            (FIRST_PAGE, first.percentile(50)),
-            (FIRST_PAGE_P90, first.percentile(90)),
-            (SECOND_PAGE, second.percentile(50)),
-            (FILE_TIME, file.percentile(50)),
+            (FIRST_PAGE, of(0, 50)),
+            (FIRST_PAGE_P90, of(0, 90)),
+            (SECOND_PAGE, of(1, 50)),
+            (FILE_TIME, of(2, 50)),
             ("failed_requests", visits.flatten().filter(|ms| ms.is_none()).count() as f64),
         ])
     };
@@ -110,15 +99,13 @@ fn visit_times(
 
 /// New clients come at once to one service after another.
 pub(super) fn together(stage: &Stage, services: &[Service]) -> Vec<Values> {
-    let visitors = Vec::from_iter(0..stage.level.pick(2, 24, 24));
-    let mut results = vec![Vec::new(); services.len()];
+    let mut figures = vec![Values::new(); services.len()];
     for index in turns::order(services.len(), 0, rand::random()) {
-        let service = &services[index];
-        let fetch = |visitor: &usize| stage.fetch(service, *visitor, &fresh_user(), PAGE).ok();
-        results[index] = side_by_side(&visitors, fetch);
+        let fetch = |visitor| stage.fetch(&services[index], visitor, &fresh_user(), &stage.page);
+        let times = side_by_side(0..stage.level.pick(2, 24, 24), fetch);
+        figures[index].insert(FIRST_PAGE, percentile(times, 50));
     }
-    let figures = |results| Values::from([(FIRST_PAGE, Times::of(results).percentile(50))]);
-    results.into_iter().map(figures).collect()
+    figures
 }
 
 /// Fills the uplink of one service after another.
@@ -130,21 +117,21 @@ pub(super) fn on_full_links(stage: &Stage, services: &[Service]) -> Vec<Values> 
 fn on_full_link(stage: &Stage, service: &Service) -> Values {
     let (downloads, visitors, pages) = stage.level.pick((2, 1, 1), (24, 16, 4), (24, 16, 4));
     let users = Vec::from_iter((0..downloads + visitors).map(|visitor| (visitor, fresh_user())));
-    let fetch = |(visitor, user): &(usize, String)| stage.fetch(service, *visitor, user, PAGE).ok();
+    let fetch =
+        |(visitor, user): &(usize, String)| stage.fetch(service, *visitor, user, &stage.page);
     side_by_side(&users, fetch);
     let (downloaders, readers) = users.split_at(downloads);
     let read_pages = |count| {
         let times =
             side_by_side(readers, |reader| Vec::from_iter((0..count).map(|_| fetch(reader))));
-        Times::of(times.into_iter().flatten()).percentile(50)
+        percentile(times.concat(), 50)
     };
     let calm_ms = read_pages(1);
     service.machine.limit_uplink(UPLINK_BYTES_PER_SECOND);
     let is_over = AtomicBool::new(false);
     let bytes = AtomicUsize::new(0);
     let download = |(visitor, user): &(usize, String)| -> Result<()> {
-        let mut stream = stage.client(*visitor).stream(&service.onion, PORT, user)?;
-        stream.write_all(format!("GET {ENDLESS} HTTP/1.0\r\n\r\n").as_bytes())?;
+        let mut stream = web::request(stage.client(*visitor), &service.onion, user, ENDLESS)?;
         let mut piece = vec![0; 64 * 1024];
         while !is_over.load(Relaxed) {
             let count = stream.read(&mut piece)?;
@@ -156,8 +143,7 @@ fn on_full_link(stage: &Stage, service: &Service) -> Values {
     std::thread::scope(|scope| {
         let downloading = scope.spawn(|| side_by_side(downloaders, download));
         // The downloads leave slow start.
-        sleep(Duration::from_secs(stage.level.pick(1, 7, 7)));
-        let begun = Instant::now();
+        let begun = pause(Duration::from_secs(stage.level.pick(1, 7, 7)));
         bytes.store(0, Relaxed);
         let full_ms = read_pages(pages);
         let mbps = bytes.load(Relaxed) as f64 * 8e-6 / begun.elapsed().as_secs_f64();

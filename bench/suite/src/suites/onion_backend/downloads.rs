@@ -3,20 +3,18 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
-use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
-use rustbalance_lab::Client;
+use kit::{Client, pause};
 use rustbalance_lab::pattern::WrongByte;
 use rustbalance_lab::rough::PATIENCE;
 
 use super::figures::{BUSIEST, BYTE, CALM_PAGE, FAILED_DOWNLOADS, PAGE, RATE};
-use super::stage::{Chain, Stage, Visitor};
-use crate::bench::cost_of;
-use crate::cost::{BUSY, Tree};
-use crate::sample::{Summary, Values};
-use crate::suites::far::side_by_side;
+use super::stage::{Chain, Stage, Visitor, WebFile};
+use crate::cost::{BUSY, Tree, cost_of};
+use crate::sample::{Values, median_of};
+use crate::threads::{side_by_side, try_side_by_side};
 
 /// The file that the visitors download.
 const FILE_BYTES: usize = 32_000_000;
@@ -31,7 +29,7 @@ pub(super) fn measure(stage: &Stage, chain: &Chain) -> Result<Values> {
     let level = stage.level;
     let (downloads, readers) = level.pick((2, 1), (16, 4), (16, 4));
     let [slow_start, window] = level.pick([1, 1], [15, 15], [15, 30]).map(Duration::from_secs);
-    let file = &stage.file(FILE_BYTES)?;
+    let file = &WebFile::write(&stage.web, FILE_BYTES)?;
     let visitors = stage.visitors(chain, downloads + readers)?;
     let (downloaders, readers) = visitors.split_at(downloads);
     let calm_ms = page_time(stage, readers, Duration::from_secs(level.pick(0, 2, 4)));
@@ -49,7 +47,7 @@ pub(super) fn measure(stage: &Stage, chain: &Chain) -> Result<Values> {
                 Err(error) => {
                     eprintln!("a download has failed after {:.1?}: {error:#}", begun.elapsed());
                     failed.fetch_add(1, Relaxed);
-                    sleep(RETRY_PAUSE);
+                    pause(RETRY_PAUSE);
                 }
                 Ok(()) => {}
             }
@@ -57,13 +55,13 @@ pub(super) fn measure(stage: &Stage, chain: &Chain) -> Result<Values> {
         Ok(())
     };
     std::thread::scope(|scope| {
-        let downloading = scope.spawn(|| side_by_side(downloaders, download));
-        sleep(slow_start);
+        let downloading = scope.spawn(|| try_side_by_side(downloaders, download));
+        pause(slow_start);
         let reading = scope.spawn(|| page_time(stage, readers, window));
         let values = count(stage, chain, &bytes, window);
         let page_ms = reading.join().expect("no visitor panics");
         is_over.store(true, Relaxed);
-        downloading.join().expect("no visitor panics").into_iter().collect::<Result<()>>()?;
+        downloading.join().expect("no visitor panics")?;
         let failed = failed.load(Relaxed) as f64;
         let mut values = values?;
         values.extend([(PAGE, page_ms), (CALM_PAGE, calm_ms), (FAILED_DOWNLOADS, failed)]);
@@ -79,17 +77,16 @@ fn count(stage: &Stage, chain: &Chain, bytes: &AtomicUsize, window: Duration) ->
     let before = Vec::from_iter(tors.iter().map(Tree::cpu));
     let (bytes, cost) = cost_of(&chain.front_end, || {
         let earlier = bytes.load(Relaxed);
-        sleep(window);
+        pause(window);
         Ok((bytes.load(Relaxed) - earlier) as f64)
     })?;
     let used = tors.iter().zip(before).map(|(tor, before)| tor.cpu().saturating_sub(before));
     let used = Vec::from_iter(used);
     let percent = |seconds: f64| 100.0 * seconds / cost.seconds;
-    let cpus = std::thread::available_parallelism()?.get() as f64;
     Ok(Values::from([
         (RATE, bytes / 1e6 / cost.seconds),
         (BYTE, 1e9 * cost.cpu_seconds / bytes),
-        (BUSY, percent(cost.machine_seconds) / cpus),
+        (BUSY, cost.machine_percent),
         (BUSIEST, percent(used.iter().max().context("a lab has relays")?.as_secs_f64())),
         ("other_tors_percent_of_a_cpu", percent(used.iter().sum::<Duration>().as_secs_f64())),
         ("front_end_percent_of_a_cpu", percent(cost.cpu_seconds)),
@@ -108,5 +105,5 @@ fn page_time(stage: &Stage, readers: &[Visitor], during: Duration) -> f64 {
         }
         times
     };
-    Summary::of(&side_by_side(readers, read).concat()).map_or(f64::NAN, |times| times.median)
+    median_of(side_by_side(readers, read).concat()).unwrap_or(f64::NAN)
 }

@@ -2,20 +2,18 @@
 //! the front end stay open, so that time is the front end's alone.
 
 use std::sync::Arc;
-use std::thread::{JoinHandle, sleep};
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Result, bail};
-use nix::sys::signal::Signal;
-use rustbalance_lab::Client;
+use kit::{Client, Request, Signal, Tally, Visitors, pause};
 use rustbalance_lab::control::Control;
-use rustbalance_lab::open_loop::PORT;
 
 use super::figures::{FAULT_TIME, HAS_RECOVERED, RECOVERY};
-use super::stage::{Chain, Stage, Visitor, WebFile};
+use super::stage::{Chain, Stage, Visitor};
 use crate::bench::Level;
+use crate::processes::signal;
 use crate::sample::Values;
-use crate::suites::steady::deployment::signal;
+use crate::site::WEB;
 
 /// Pages come again with the first of so many requests in a row that get one. Each is of another
 /// visitor, so that a front end with several cores or circuits has to have mended them all.
@@ -44,29 +42,6 @@ pub(crate) enum Fault {
     Takeover,
 }
 
-/// A request that has ended, with times since the first request.
-#[derive(Clone, Copy, Debug)]
-struct Outcome {
-    /// When it began.
-    begun: Duration,
-    /// How long its page took, if that came.
-    time: Option<Duration>,
-}
-
-/// Requests at a fixed rate, of which none waits for another.
-struct Requests<'a> {
-    /// The visitors, who take turns.
-    visitors: &'a [Visitor],
-    /// The page that they ask for.
-    page: &'a Arc<WebFile>,
-    /// When the first began.
-    first: Instant,
-    /// The outcome of each request, once it has one.
-    outcomes: Vec<Option<Outcome>>,
-    /// Those under way, by their numbers. They end with the front end at the latest.
-    pending: Vec<(usize, JoinHandle<Outcome>)>,
-}
-
 /// Applies a fault to the backend of one subject, and waits for pages.
 ///
 /// # Errors
@@ -79,38 +54,37 @@ pub(super) fn measure(stage: &Stage, chain: &Chain, fault: Fault) -> Result<Valu
     if fault == Fault::Period && stage.level != Level::Smoke {
         let wait = until_next_period(stage.lab.period(), Duration::ZERO) + CONSENSUS_TIME;
         eprintln!("waiting {} s for a new time period", wait.as_secs());
-        let mut requests = Requests::new(&visitors, &stage.page);
-        requests.make_while(|requests| requests.first.elapsed() < wait);
-        values.insert("failed_requests_before", requests.failed() as f64);
+        let requests = request_in_turn(stage, &visitors);
+        pause(wait);
+        values.insert("failed_requests_before", requests.take_ended().lost() as f64);
     }
-    let mut requests = Requests::new(&visitors, &stage.page);
-    let applied = std::thread::scope(|scope| {
-        let applying = scope.spawn(|| match (&spare, fault) {
-            (Some(spare), _) => take_over(stage, chain, spare),
-            (None, Fault::Introduction) => lose_introduction(&mut chain.backend.control()?),
-            (None, _) => close_joined(&mut chain.backend.control()?).map(|()| Instant::now()),
-        });
-        requests.make_while(|_| !applying.is_finished());
-        applying.join().expect("no fault panics")
-    });
-    let applied = applied?.saturating_duration_since(requests.first);
-    let most = stage.level.pick(Duration::ZERO, RECOVERY_MAX, RECOVERY_MAX);
-    let seconds = |requests: &Requests<'_>| {
-        pages_again(&requests.outcomes).map_or(most, |at| at.saturating_sub(applied).min(most))
+    let (first, requests) = (Instant::now(), request_in_turn(stage, &visitors));
+    let applied = match (&spare, fault) {
+        (Some(spare), _) => take_over(stage, chain, spare)?,
+        (None, Fault::Introduction) => lose_introduction(&mut chain.backend.control()?)?,
+        (None, _) => close_joined(&mut chain.backend.control()?).map(|()| Instant::now())?,
     };
-    // A row whose pages come by then has all its outcomes after this further time.
+    let most = stage.level.pick(Duration::ZERO, RECOVERY_MAX, RECOVERY_MAX);
+    let (mut ended, mut recovery) = (Tally::default(), most);
+    // A row whose pages come by then has ended after this further time.
     let row_time = REQUEST_INTERVAL * IN_A_ROW as u32;
-    requests
-        .make_while(|requests| requests.first.elapsed() < applied + seconds(requests) + row_time);
+    while applied.elapsed() < recovery + row_time {
+        pause(REQUEST_INTERVAL);
+        ended.0.extend(requests.take_ended().0);
+        ended.0.sort_by_key(|request| request.begun);
+        recovery = pages_again(&ended).map_or(most, |at| at.duration_since(applied).min(most));
+    }
+    // Those under way end with the front end at the latest.
+    drop(requests);
     if spare.is_some() {
         // Otherwise a takeover that has failed would count against the front end.
         stage.reach_backend_anew(chain)?;
     }
     values.extend([
-        (RECOVERY, seconds(&requests).as_secs_f64()),
-        (HAS_RECOVERED, f64::from(seconds(&requests) < most)),
-        (FAULT_TIME, applied.as_secs_f64()),
-        ("failed_requests", requests.failed() as f64),
+        (RECOVERY, recovery.as_secs_f64()),
+        (HAS_RECOVERED, f64::from(recovery < most)),
+        (FAULT_TIME, (applied - first).as_secs_f64()),
+        ("failed_requests", ended.lost() as f64),
     ]);
     Ok(values)
 }
@@ -122,51 +96,23 @@ pub(super) fn until_next_period(period: Duration, later: Duration) -> Duration {
     period - Duration::from_secs((then + period / 2).as_secs() % period.as_secs())
 }
 
-impl<'a> Requests<'a> {
-    fn new(visitors: &'a [Visitor], page: &'a Arc<WebFile>) -> Requests<'a> {
-        Requests {
-            visitors,
-            page,
-            first: Instant::now(),
-            outcomes: Vec::new(),
-            pending: Vec::new(),
-        }
-    }
-
-    /// Begins requests for as long as `goes_on` says.
-    fn make_while(&mut self, goes_on: impl Fn(&Self) -> bool) {
-        while goes_on(self) {
-            let (number, first) = (self.outcomes.len(), self.first);
-            let visitor = self.visitors[number % self.visitors.len()].clone();
-            let page = Arc::clone(self.page);
-            let request = move || {
-                let begun = first.elapsed();
-                Outcome { begun, time: visitor.fetch(&page).ok().map(|()| first.elapsed() - begun) }
-            };
-            self.outcomes.push(None);
-            self.pending.push((number, std::thread::spawn(request)));
-            sleep(REQUEST_INTERVAL);
-            for (number, thread) in self.pending.extract_if(.., |(_, thread)| thread.is_finished())
-            {
-                self.outcomes[number] = Some(thread.join().expect("no visitor panics"));
-            }
-        }
-    }
-
-    /// Counts those that have ended without a page.
-    fn failed(&self) -> usize {
-        self.outcomes.iter().flatten().filter(|outcome| outcome.time.is_none()).count()
-    }
+/// Has the visitors take turns to ask for the page. No request waits for another.
+fn request_in_turn(stage: &Stage, visitors: &[Visitor]) -> Visitors {
+    let (visitors, page) = (visitors.to_vec(), Arc::clone(&stage.page));
+    Visitors::every(REQUEST_INTERVAL, move |number, due| {
+        Request::timed(due, || visitors[number % visitors.len()].fetch(&page))
+    })
 }
 
 /// Returns when pages came again: the beginning of [`IN_A_ROW`] requests that all got one, plus the
 /// time of the slowest. So requests that wait in the front end count until their pages arrive.
-fn pages_again(outcomes: &[Option<Outcome>]) -> Option<Duration> {
-    let of_row = |row: &[Option<Outcome>]| {
-        let times = row.iter().map(|outcome| (*outcome)?.time).collect::<Option<Vec<_>>>()?;
-        Some(row[0]?.begun + times.into_iter().max()?)
-    };
-    outcomes.windows(IN_A_ROW).filter_map(of_row).min()
+fn pages_again(ended: &[Request]) -> Option<Instant> {
+    // A row is longer if a request within it is still under way.
+    let length = REQUEST_INTERVAL * (IN_A_ROW as u32 - 1);
+    let rows =
+        ended.windows(IN_A_ROW).filter(|row| row[IN_A_ROW - 1].begun == row[0].begun + length);
+    let served = rows.filter(|row| row.iter().all(|request| request.result.is_ok()));
+    served.filter_map(|row| Some(row[0].begun + row.iter().map(Request::time).max()?)).min()
 }
 
 /// Closes the backend's circuits until it has an introduction, whose circuit to the rendezvous
@@ -184,7 +130,7 @@ fn lose_introduction(tor: &mut Control) -> Result<Instant> {
         if let Some(lost) = lost {
             return Ok(lost);
         }
-        sleep(STEP_PAUSE);
+        pause(STEP_PAUSE);
     }
     bail!("no introduction has reached the backend since it closed its circuits")
 }
@@ -193,7 +139,7 @@ fn lose_introduction(tor: &mut Control) -> Result<Instant> {
 fn close_joined(tor: &mut Control) -> Result<()> {
     for circuit in circuits(tor, "HSSR_JOINED")? {
         close(tor, &circuit);
-        sleep(STEP_PAUSE);
+        pause(STEP_PAUSE);
     }
     Ok(())
 }
@@ -219,8 +165,9 @@ fn take_over(stage: &Stage, chain: &Chain, spare: &Client) -> Result<Instant> {
     let mut tor = spare.control()?;
     tor.command("SETEVENTS HS_DESC")?;
     tor.command(&format!(
-        "SETCONF HiddenServiceDir={:?} HiddenServicePort=\"{PORT} {}\"",
-        chain.backend_dir, stage.web_server
+        "SETCONF HiddenServiceDir={:?} HiddenServicePort=\"{WEB} {}\"",
+        chain.backend_dir,
+        stage.web.unix_backend()
     ))?;
     tor.wait_for_event("HS_DESC UPLOADED ")?;
     Ok(Instant::now())
@@ -228,15 +175,19 @@ fn take_over(stage: &Stage, chain: &Chain, spare: &Client) -> Result<Instant> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Duration, Outcome, pages_again};
+    use anyhow::Context as _;
+
+    use super::{Duration, Instant, Request, pages_again};
 
     /// Returns the seconds until pages come again, for a request in each of 60 s.
     fn seconds(time_of: impl Fn(u64) -> Option<u64>) -> Option<u64> {
-        let outcome = |second| {
-            let time = time_of(second).map(Duration::from_secs);
-            Some(Outcome { begun: Duration::from_secs(second), time })
-        };
-        Some(pages_again(&Vec::from_iter((0..60).map(outcome)))?.as_secs())
+        let first = Instant::now();
+        let requests = (0..60).map(|second| {
+            let (begun, time) = (first + Duration::from_secs(second), time_of(second));
+            let request = Request::timed(begun, || time.map(drop).context("no page"));
+            Request { ended: begun + Duration::from_secs(time.unwrap_or(0)), ..request }
+        });
+        Some((pages_again(&Vec::from_iter(requests))? - first).as_secs())
     }
 
     #[test]

@@ -6,7 +6,8 @@ use super::faults::Fault;
 use super::{Case, EIGHT_CIRCUITS, NAME, OURS};
 use crate::bench::{AGAIN, C_TORS};
 use crate::cost::{BUSY, FULL_PERCENT};
-use crate::sample::{Sample, Summary, paired_ratios, summary};
+use crate::report::section;
+use crate::sample::{Sample, Summary, median_of, of_case, paired_ratios, summary};
 use crate::subject::OTHER;
 
 /// The rate of all downloads together.
@@ -59,9 +60,9 @@ pub(crate) fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 6] {
     BOUNDS.map(|(name, case, figure)| {
         let ratios = |own| paired_ratios(samples, (NAME, case.name()), (own, &C_TORS), figure);
         let value = match case {
-            Case::Downloads => Summary::of(&ours.map(ratios).concat()).map(|all| all.median),
+            Case::Downloads => median_of(ours.map(ratios).concat()),
             Case::After(_) => {
-                summary(samples, NAME, case.name(), &ours, figure).map(|all| all.most)
+                summary(samples, (NAME, case.name()), &ours, figure).map(|all| all.most)
             }
         };
         (name, value)
@@ -70,8 +71,7 @@ pub(crate) fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 6] {
 
 /// Returns whether the run did not have the case of the bound `name`.
 pub(crate) fn is_left_out(name: &str, samples: &[Sample]) -> bool {
-    let was_run =
-        |case: Case| samples.iter().any(|one| one.suite == NAME && one.case == case.name());
+    let was_run = |case: Case| of_case(samples, (NAME, case.name())).next().is_some();
     BOUNDS.iter().any(|(bound, case, _)| *bound == name && !was_run(*case))
 }
 
@@ -81,22 +81,16 @@ pub(crate) fn report(samples: &[Sample]) -> String {
     let mut rows = String::new();
     for (title, case, figure) in ROWS {
         let cells = [&[OURS, &again][..], &C_TORS, &[EIGHT_CIRCUITS], &[OTHER]].map(|subjects| {
-            cell(figure, |figure| summary(samples, NAME, case.name(), subjects, figure))
+            cell(figure, |figure| summary(samples, (NAME, case.name()), subjects, figure))
         });
         if cells.iter().any(Option::is_some) {
             let cells = cells.map(Option::unwrap_or_default).join(" | ");
             let _ = writeln!(rows, "| {title} | {cells} |");
         }
     }
-    if rows.is_empty() {
-        return rows;
-    }
-    format!(
-        "\n## An onion service as the backend\n\nThe median of the downloads, and the worst of the \
-         recoveries and of the CPUs' use.\n\n\
-         | | {OURS} | C tor with socat | {EIGHT_CIRCUITS} | {OTHER} |\n\
-         |---|---|---|---|---|\n{rows}"
-    )
+    let text = "An onion service as the backend\n\nThe median of the downloads, and the worst of \
+        the recoveries and of the CPUs' use.";
+    section(text, &format!("| {OURS} | C tor with socat | {EIGHT_CIRCUITS} | {OTHER}"), &rows)
 }
 
 /// Returns a figure of one program as the table shows it.
@@ -120,15 +114,7 @@ mod tests {
     };
 
     fn sample(case: &str, subject: &str, values: &[(&'static str, f64)]) -> Sample {
-        let (case, subject) = (case.to_owned(), subject.to_owned());
-        Sample {
-            suite: NAME,
-            case,
-            subject,
-            round: 0,
-            values: values.iter().copied().collect(),
-            void: None,
-        }
+        Sample::new((NAME, case), subject, 0, values.iter().copied())
     }
 
     #[test]

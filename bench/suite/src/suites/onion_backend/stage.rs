@@ -1,24 +1,24 @@
 //! The visitors and the web server of `onion-backend`, and the start of a front end with its
 //! backend.
 
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::io::{BufRead as _, BufReader, Read as _};
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, ensure};
-use rustbalance_lab::client::{fresh_user, random_file};
-use rustbalance_lab::open_loop::PORT;
+use kit::{Client, Lab, Process, fresh_user};
 use rustbalance_lab::pattern::WrongByte;
 use rustbalance_lab::rough::PATIENCE;
-use rustbalance_lab::{Client, ClientCheck, Lab, Latency, wait_until};
+use rustbalance_lab::{ClientCheck, Latency};
 
 use crate::bench::Level;
 use crate::cost::Tree;
-use crate::site::PAGE_BYTES;
-use crate::suites::far::side_by_side;
-use crate::suites::rough::subject::start_ours;
-use crate::suites::steady::deployment::{Machine, WAIT_SECONDS_MAX};
+use crate::ours;
+use crate::processes::{start_server, wait};
+use crate::site::{PAGE_BYTES, WEB};
+use crate::suites::steady::deployment::Machine;
+use crate::threads::try_side_by_side;
+use crate::web::{self, WebServer};
 
 /// Between each machine and the relays: a round trip of 250 ms.
 const LATENCY: Latency = Latency::ms(125, 0);
@@ -45,23 +45,14 @@ pub(super) enum FrontEnd<'a> {
 
 /// All that the subjects of a case share.
 pub(super) struct Stage {
-    /// How thorough the run is.
     pub(super) level: Level,
     /// The visitors' processes.
     pub(super) clients: Vec<Client>,
-    /// Their control.
     pub(super) check: ClientCheck,
-    /// Their machine.
     _machine: Machine,
-    /// The web server, as `unix:PATH`.
-    pub(super) web_server: String,
-    /// The directory that it serves.
-    root: PathBuf,
-    /// The bytes that its files repeat.
-    block: Vec<u8>,
+    pub(super) web: WebServer,
     /// A small page.
     pub(super) page: Arc<WebFile>,
-    /// The network.
     pub(super) lab: Lab,
 }
 
@@ -69,7 +60,6 @@ pub(super) struct Stage {
 pub(super) struct WebFile {
     /// Its path in a request.
     path: String,
-    /// Its bytes.
     content: Vec<u8>,
 }
 
@@ -85,58 +75,48 @@ pub(super) struct Chain {
     backend_onion: String,
     /// Its `HiddenServiceDir`.
     pub(super) backend_dir: PathBuf,
-    /// Their machines.
+    /// The front end, if that is RustBalance.
+    _process: Option<Process>,
     _machines: [Machine; 2],
 }
 
 /// A user of a client process. All its requests share one circuit.
 #[derive(Clone)]
 pub(super) struct Visitor {
-    /// The process.
     client: Client,
-    /// The SOCKS user.
     user: String,
-    /// The address that it visits.
     onion: String,
 }
 
 impl Stage {
     /// Starts the visitors' processes and the web server in `lab`.
     pub(super) fn start(lab: Lab, level: Level) -> Result<Stage> {
-        let machine = machine(&lab)?;
-        let start =
-            |number: &usize| Ok(machine.lab.client(&number.to_string())?.with_timeout(PATIENCE));
-        let clients = side_by_side(&Vec::from_iter(0..CLIENT_PROCESSES), start);
-        let clients = clients.into_iter().collect::<Result<Vec<_>>>()?;
+        let machine = Machine::with_latency(&lab, LATENCY)?;
+        let clients = try_side_by_side(0..CLIENT_PROCESSES, |number| {
+            Ok(machine.lab.client(&number.to_string())?.with_timeout(PATIENCE))
+        })?;
         let check = ClientCheck::start(&lab, &clients)?;
-        let root = lab.dir().join("www");
-        std::fs::create_dir(&root)?;
-        random_file(&root, "block", BLOCK_BYTES)?;
-        let block = std::fs::read(root.join("block"))?;
-        let page = Arc::new(WebFile::write(&root, &block, PAGE_BYTES)?);
-        let web_server = format!("unix:{}", lab.nginx(&root)?.socket.display());
-        Ok(Stage { level, clients, check, _machine: machine, web_server, root, block, page, lab })
-    }
-
-    /// Gives the web server a file of so many bytes.
-    pub(super) fn file(&self, bytes: usize) -> Result<WebFile> {
-        WebFile::write(&self.root, &self.block, bytes)
+        let web = WebServer::start(&lab)?;
+        let page = Arc::new(WebFile::write(&web, PAGE_BYTES)?);
+        Ok(Stage { level, clients, check, _machine: machine, web, page, lab })
     }
 
     /// Makes a machine that is as far from the relays as all others.
     pub(super) fn machine(&self) -> Result<Machine> {
-        machine(&self.lab)
+        Machine::with_latency(&self.lab, LATENCY)
     }
 
-    /// Starts a backend, and a front end for it. RustBalance writes its `log`.
-    pub(super) fn chain(&self, program: FrontEnd<'_>, log: &Path) -> Result<Chain> {
+    /// Starts a backend, and a front end for it. RustBalance writes `log` in `logs`.
+    pub(super) fn chain(&self, of: FrontEnd<'_>, logs: Option<&Path>, log: &str) -> Result<Chain> {
         let machines = [self.machine()?, self.machine()?];
         let [back, front] = [&machines[0].lab, &machines[1].lab];
-        let (backend, address) = start_service(back, std::slice::from_ref(&self.web_server), "")?;
-        let (onion, roots) = match program {
+        let (backend, address) = start_service(back, &[self.web.unix_backend()], "")?;
+        let (onion, roots, process) = match of {
             FrontEnd::RustBalance(binary) => {
-                let ours = start_ours(front, binary, &format!("{address}:{PORT}"), "", log)?;
-                (ours.onion, vec![ours.pid])
+                let config = ours::service(format!("{address}:{WEB}")).binary(binary);
+                let config = ours::logging(config, logs, log)?;
+                let process = ours::start(&config, front, &ours::place(front))?;
+                (process.onion.clone(), vec![process.pid()], Some(process))
             }
             FrontEnd::CTor { circuits } => {
                 let ports = SOCAT_PORT..SOCAT_PORT + circuits;
@@ -144,26 +124,25 @@ impl Stage {
                 let socks = format!("SocksPort 127.0.0.1:{SOCKS_PORT}");
                 let (tor, onion) = start_service(front, &targets, &socks)?;
                 let socats = ports.map(|port| start_socat(front, port, &address));
-                (onion, socats.chain([Ok(tor.pid())]).collect::<Result<_>>()?)
+                (onion, socats.chain([Ok(tor.pid())]).collect::<Result<_>>()?, None)
             }
         };
         // No front end is asked before its backend is published.
         self.served(0, &address).context("the backend")?;
-        let backend_dir = service_dir(back);
         Ok(Chain {
             onion,
             front_end: Tree { roots },
             backend,
             backend_onion: address,
-            backend_dir,
+            backend_dir: service_dir(back),
+            _process: process,
             _machines: machines,
         })
     }
 
     /// Returns so many visitors of a front end, each of whom has had a page.
     pub(super) fn visitors(&self, chain: &Chain, count: usize) -> Result<Vec<Visitor>> {
-        let served = |number: &usize| self.served(*number, &chain.onion).context("the front end");
-        side_by_side(&Vec::from_iter(0..count), served).into_iter().collect()
+        try_side_by_side(0..count, |at| self.served(at, &chain.onion)).context("the front end")
     }
 
     /// Waits until the backend's address serves a client that has no descriptor of it yet.
@@ -174,7 +153,7 @@ impl Stage {
     /// Returns a visitor that has had a page. Its `number` decides its process.
     fn served(&self, number: usize, onion: &str) -> Result<Visitor> {
         let client = &self.clients[number % CLIENT_PROCESSES];
-        wait_until("a first page", WAIT_SECONDS_MAX, || {
+        wait("a first page", || {
             let visitor =
                 Visitor { client: client.clone(), user: fresh_user(), onion: onion.to_owned() };
             visitor.fetch(&self.page).is_ok().then_some(visitor)
@@ -183,10 +162,13 @@ impl Stage {
 }
 
 impl WebFile {
-    fn write(root: &Path, block: &[u8], bytes: usize) -> Result<WebFile> {
+    /// Gives the web server a file of so many bytes.
+    pub(super) fn write(web: &WebServer, bytes: usize) -> Result<WebFile> {
+        let mut block = vec![0; BLOCK_BYTES.min(bytes)];
+        rand::Rng::fill_bytes(&mut rand::rng(), &mut block);
         let mut content = block.repeat(bytes.div_ceil(block.len()));
         content.truncate(bytes);
-        std::fs::write(root.join(bytes.to_string()), &content)?;
+        std::fs::write(web.root.join(bytes.to_string()), &content)?;
         Ok(WebFile { path: format!("/{bytes}"), content })
     }
 }
@@ -207,8 +189,7 @@ impl Visitor {
         file: &WebFile,
         goes_on: impl Fn(usize) -> bool,
     ) -> Result<()> {
-        let mut stream = self.client.stream(&self.onion, PORT, &self.user)?;
-        stream.write_all(format!("GET {} HTTP/1.0\r\n\r\n", file.path).as_bytes())?;
+        let stream = web::request(&self.client, &self.onion, &self.user, &file.path)?;
         let mut answer = BufReader::new(stream);
         let mut line = String::new();
         while line != "\r\n" {
@@ -229,10 +210,6 @@ impl Visitor {
     }
 }
 
-fn machine(lab: &Lab) -> Result<Machine> {
-    Machine::with_latency(lab, LATENCY)
-}
-
 fn service_dir(machine: &Lab) -> PathBuf {
     machine.dir().join("hs")
 }
@@ -242,7 +219,7 @@ fn service_dir(machine: &Lab) -> PathBuf {
 /// namespace reaches.
 fn start_service(machine: &Lab, targets: &[String], torrc: &str) -> Result<(Client, String)> {
     let dir = service_dir(machine);
-    let ports = targets.iter().map(|target| format!("HiddenServicePort {PORT} {target}\n"));
+    let ports = targets.iter().map(|target| format!("HiddenServicePort {WEB} {target}\n"));
     let torrc = format!("HiddenServiceDir {}\n{}{torrc}", dir.display(), String::from_iter(ports));
     let tor = machine.client_with("service", &torrc)?;
     Ok((tor, std::fs::read_to_string(dir.join("hostname"))?.trim().to_owned()))
@@ -253,8 +230,6 @@ fn start_socat(machine: &Lab, port: u16, backend: &str) -> Result<u32> {
     let mut socat = machine.command("socat");
     socat.arg(format!("TCP4-LISTEN:{port},bind=127.0.0.1,fork,backlog=128,nodelay"));
     let options = format!("socksport={SOCKS_PORT},socksuser={port},nodelay");
-    socat.arg(format!("SOCKS4A:127.0.0.1:{backend}:{PORT},{options}"));
-    let pid = socat.stdin(Stdio::null()).stderr(Stdio::null()).spawn()?.id();
-    machine.keep(pid)?;
-    Ok(pid)
+    socat.arg(format!("SOCKS4A:127.0.0.1:{backend}:{WEB},{options}"));
+    start_server(machine, &mut socat, "/dev/null".as_ref())
 }

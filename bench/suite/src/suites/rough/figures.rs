@@ -8,7 +8,8 @@ use anyhow::Result;
 
 use super::NAME;
 use crate::plot::{self, Panel};
-use crate::sample::Sample;
+use crate::report::section;
+use crate::sample::{Sample, of_case};
 use crate::suites::steady::case::Program;
 use crate::suites::steady::figures::{LATE, LOST, SERVED, WRONG};
 
@@ -73,9 +74,6 @@ pub(crate) fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 4] {
 }
 
 /// Returns the suite's part of the report, and draws its picture into `dir`.
-///
-/// # Errors
-/// When the picture cannot be written.
 pub(crate) fn report(dir: &Path, samples: &[Sample]) -> Result<String> {
     let is_period = |sample: &&Sample| sample.suite == NAME && sample.case != SLICE;
     let mut periods: Vec<&Sample> = samples.iter().filter(is_period).collect();
@@ -83,23 +81,21 @@ pub(crate) fn report(dir: &Path, samples: &[Sample]) -> Result<String> {
         return Ok(String::new());
     }
     periods.sort_by_key(|one| (one.case != WHOLE, one.round, one.subject != PROGRAMS[0].name()));
-    let mut text = format!(
-        "\n## On a rough network\n\n![The run in slices of 10 s](rough.svg)\n\n\
-         Grey marks the faults, in the order of the table.\n\n\
-         | weather | subject | {} |\n|---|---|{}\n",
-        COLUMNS.map(|(_, title)| title).join(" | "),
-        "---|".repeat(COLUMNS.len())
-    );
+    let mut rows = String::new();
     for Sample { case, subject, values, .. } in &periods {
-        let cell = |figure: &str| {
-            values.get(figure).map_or_else(String::new, |value| format!("{value:.0}"))
-        };
+        let cell = |figure| values.get(figure).map_or(String::new(), |value| format!("{value:.0}"));
         writeln!(
-            text,
+            rows,
             "| {case} | {subject} | {} |",
             COLUMNS.map(|(name, _)| cell(name)).join(" | ")
         )?;
     }
+    let mut text = section(
+        "On a rough network\n\n![The run in slices of 10 s](rough.svg)\n\n\
+         Grey marks the faults, in the order of the table.",
+        &format!("weather | subject | {}", COLUMNS.map(|(_, title)| title).join(" | ")),
+        &rows,
+    );
     if let Some(failed) = periods[0].values.get(FAILED_ACTIONS).filter(|failed| **failed > 0.0) {
         writeln!(text, "\n**{failed} actions of the weather have failed.**")?;
     }
@@ -125,7 +121,5 @@ fn select<'a>(
     program: Program,
     case: &'a str,
 ) -> impl Iterator<Item = &'a Sample> {
-    samples
-        .iter()
-        .filter(move |one| one.suite == NAME && one.subject == program.name() && one.case == case)
+    of_case(samples, (NAME, case)).filter(move |one| one.subject == program.name())
 }

@@ -16,10 +16,10 @@ const PAUSE: u64 = 50;
 /// Seconds after dropped packets, in most of which a guard may still hold the dead link.
 const PAUSE_AFTER_DROP: u64 = 110;
 /// Each kind of [`Change`] happens once in so many seconds.
-const SLOT: u64 = 300;
+const CYCLE: u64 = 300;
 /// Seconds for which a relay is dead.
 const DEATH: u64 = 120;
-/// Seconds that a restart keeps from the end of its slot and from a guard's freeze.
+/// Seconds that a restart keeps from the end of its cycle and from a guard's freeze.
 const MARGIN: u64 = 15;
 
 /// A relay of the services.
@@ -51,11 +51,9 @@ pub(crate) enum Fault {
 /// A fault in a schedule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Step {
-    /// The fault.
     pub fault: Fault,
     /// The second of its beginning.
     pub at: u64,
-    /// Its length.
     pub seconds: u64,
 }
 
@@ -96,7 +94,6 @@ pub(crate) enum Change {
 /// The weather of a run.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Schedule {
-    /// Its length.
     pub seconds: u64,
     /// A vanguard of each layer that is slow all the time.
     pub slow: [Target; 2],
@@ -139,26 +136,26 @@ impl Schedule {
             }
         }
         let free = [&second_hops[3..], &third_hops[2..]].concat();
-        let slots = (0..seconds / SLOT).map(|slot| slot * SLOT);
+        let cycles = (0..seconds / CYCLE).map(|cycle| cycle * CYCLE);
         let mut changes: Vec<_> =
-            slots.flat_map(|start| changes_of_slot(&mut rng, start, &free, &steps)).collect();
+            cycles.flat_map(|start| changes_of_cycle(&mut rng, start, &free, &steps)).collect();
         changes.sort_by_key(|(at, ..)| *at);
         Schedule { seconds, slow: [second_hops[0], third_hops[0]], steps, changes }
     }
 }
 
 /// Draws one change of each kind. A restart may be that of a guard, unless a guard is frozen.
-fn changes_of_slot(
+fn changes_of_cycle(
     rng: &mut StdRng,
     start: u64,
     vanguards: &[Target],
     steps: &[Step],
 ) -> Vec<(u64, Change, Target)> {
     let dead = *vanguards.choose(rng).expect("some vanguards have no other fault");
-    let death = start + rng.random_range(0..SLOT - DEATH - MARGIN);
+    let death = start + rng.random_range(0..CYCLE - DEATH - MARGIN);
     let mut changes = vec![(death, Change::Death, dead), (death + DEATH, Change::Return, dead)];
     for change in [Change::Restart, Change::NewOnionKey] {
-        let at = start + rng.random_range(0..SLOT - MARGIN);
+        let at = start + rng.random_range(0..CYCLE - MARGIN);
         let freezes_guard = |step: &Step| {
             matches!(step.fault, Fault::Frozen(Target::Guard(_)))
                 && (step.at - MARGIN..step.end() + MARGIN).contains(&at)

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use rustbalance_lab::open_loop::{OpenLoop, Request};
-use rustbalance_lab::rough::{Rough, is_slow};
+use kit::{Request, Visitors};
+use rustbalance_lab::rough::Rough;
 
 use super::figures::{
     DIALLED, FAILED_ACTIONS, FAULT, LINKS, MARKED, PAGE, READY_UNSERVED, RECOVERY, SLICE,
@@ -14,7 +14,7 @@ use super::figures::{
 use super::schedule::Schedule;
 use super::subject::Subject;
 use super::{Clock, NAME};
-use crate::sample::{STUCK, Sample, Summary, Values};
+use crate::sample::{STUCK, Sample, Values, median_of};
 use crate::suites::steady::figures::{DOWNLOADS_CUT, LOST};
 use crate::suites::steady::tally::{self, NO_EVENT, PATIENCE, Period, Traffic};
 
@@ -27,19 +27,14 @@ const NO_SERVICE: Duration = Duration::from_secs(5);
 
 /// The observation of one subject.
 pub(crate) struct Watch<'a> {
-    /// The network.
     rough: &'a Rough,
-    /// The subject.
     subject: &'a Subject,
-    /// The weather.
     schedule: &'a Schedule,
-    /// Its clock.
     clock: Clock,
     /// The new clients, until the end.
-    load: Option<OpenLoop>,
+    load: Option<Visitors>,
     /// Those that have ended.
     traffic: Traffic,
-    /// One for each poll.
     polls: Vec<Poll>,
     /// Slices that were returned as samples.
     slices_done: u64,
@@ -49,7 +44,6 @@ pub(crate) struct Watch<'a> {
 
 /// The guards' view of the subject at one time.
 struct Poll {
-    /// The time.
     at: Instant,
     /// The most links that one guard held.
     links: usize,
@@ -69,19 +63,13 @@ impl<'a> Watch<'a> {
         rate: u32,
     ) -> Watch<'a> {
         subject.machine.forget_dialled();
-        let ended = clock.at(schedule.seconds);
         Watch {
             rough,
             subject,
             schedule,
             clock,
-            load: Some(OpenLoop::start(&subject.clients, &subject.onion, rate)),
-            traffic: Traffic {
-                clients: Vec::new(),
-                streams: Vec::new(),
-                removed: Vec::new(),
-                ended,
-            },
+            load: Some(Visitors::pages(&subject.clients, &subject.onion, rate)),
+            traffic: Traffic::new(clock.at(schedule.seconds)),
             polls: Vec::new(),
             slices_done: 0,
             periods_done: 0,
@@ -100,17 +88,17 @@ impl<'a> Watch<'a> {
             marked: guards().filter(|guard| guard.has_marked(machine).unwrap_or(false)).count(),
             dialled: dialled.len(),
         });
-        self.traffic.clients.extend(self.load.iter().flat_map(OpenLoop::take_ended));
+        self.traffic.clients.extend(self.load.iter().flat_map(|load| load.take_ended().0));
         self.samples(|end| end + SETTLED <= now)
     }
 
     /// Waits for the last clients, and returns the remaining samples and that of the whole run.
     pub(crate) fn finish(mut self, failed_actions: usize) -> Vec<Sample> {
-        self.traffic.clients.extend(self.load.take().into_iter().flat_map(OpenLoop::finish));
+        self.traffic.clients.extend(self.load.take().into_iter().flat_map(|load| load.finish().0));
         let mut samples = self.samples(|_| true);
         let mut values = self.figures(&[0], 0);
         values.insert(FAILED_ACTIONS, failed_actions as f64);
-        samples.push(self.sample(WHOLE.to_owned(), 0, values));
+        samples.push(self.sample(WHOLE, 0, values));
         samples
     }
 
@@ -129,7 +117,7 @@ impl<'a> Watch<'a> {
                 steps.iter().any(|step| step.at < from + SLICE_SECONDS && from < step.end());
             values.insert(STUCK, self.subject.check.stuck_during(&span) as f64);
             values.extend([(LOST, lost as f64), (FAULT, f64::from(has_fault))]);
-            samples.push(self.sample(SLICE.to_owned(), self.slices_done as usize, values));
+            samples.push(self.sample(SLICE, self.slices_done as usize, values));
             self.slices_done += 1;
         }
         let starts: Vec<u64> = [0].into_iter().chain(steps.iter().map(|step| step.at)).collect();
@@ -148,7 +136,7 @@ impl<'a> Watch<'a> {
             }
             let name = step.map_or_else(|| NO_EVENT.to_owned(), |step| step.name());
             eprintln!("{name}, {}: {} lost", self.subject.program.name(), values[LOST]);
-            samples.push(self.sample(name, index, values));
+            samples.push(self.sample(&name, index, values));
             self.periods_done += 1;
         }
         samples
@@ -156,12 +144,8 @@ impl<'a> Watch<'a> {
 
     /// Returns the figures of one of the periods that begin at the seconds `starts`.
     fn figures(&self, starts: &[u64], index: usize) -> Values {
-        let period = |at: &u64| Period {
-            event: String::new(),
-            begun: self.clock.at(*at),
-            values: Values::new(),
-        };
-        let mut periods: Vec<Period> = starts.iter().map(period).collect();
+        let mut periods =
+            Vec::from_iter(starts.iter().map(|at| Period::new("", self.clock.at(*at))));
         self.traffic.count(&mut periods);
         let until = periods.get(index + 1).map_or(self.traffic.ended, |next| next.begun);
         let Period { begun, mut values, .. } = periods.swap_remove(index);
@@ -175,15 +159,15 @@ impl<'a> Watch<'a> {
         let polls = || self.polls.iter().filter(|poll| span.contains(&poll.at));
         let most = |count: fn(&Poll) -> usize| polls().map(count).max().unwrap_or_default() as f64;
         let mut values = Values::from([
-            (SLOW, self.begun_in(span).filter(|client| is_slow(client)).count() as f64),
+            (SLOW, self.begun_in(span).filter(|client| client.is_slow()).count() as f64),
             (LINKS, most(|poll| poll.links)),
             (MARKED, most(|poll| poll.marked)),
             (DIALLED, most(|poll| poll.dialled)),
             (READY_UNSERVED, self.seconds_ready_without_service(span) as f64),
         ]);
         let served = self.begun_in(span).filter(|client| !is_lost(client));
-        let times: Vec<f64> = served.map(|one| (one.ended - one.begun).as_secs_f64()).collect();
-        values.extend(Summary::of(&times).map(|times| (PAGE, times.median)));
+        values
+            .extend(median_of(served.map(|one| one.time().as_secs_f64())).map(|time| (PAGE, time)));
         values
     }
 
@@ -208,9 +192,8 @@ impl<'a> Watch<'a> {
     }
 
     /// Returns a sample of the subject.
-    fn sample(&self, case: String, round: usize, values: Values) -> Sample {
-        let subject = self.subject.program.name().to_owned();
-        Sample { suite: NAME, case, subject, round, values, void: None }
+    fn sample(&self, case: &str, round: usize, values: Values) -> Sample {
+        Sample::new((NAME, case), self.subject.program.name(), round, values)
     }
 }
 

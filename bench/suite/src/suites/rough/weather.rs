@@ -9,13 +9,13 @@ use rustbalance_lab::rough::{FLOODED, Rough, RoughRelay, SLOW};
 use super::Clock;
 use super::schedule::{Change, Fault, Schedule, Target};
 use super::subject::Subject;
+use crate::threads::sleep_until;
 
 /// CREATEs in 1,000 that relays refuse.
 #[derive(Clone, Copy)]
 struct Refusals {
     /// A guard of the services.
     guard: u32,
-    /// A vanguard.
     vanguard: u32,
 }
 
@@ -28,13 +28,10 @@ const FULL_GUARDS: Refusals = Refusals { guard: 500, ..USUAL };
 
 /// A schedule under way.
 pub(crate) struct Weather<'a> {
-    /// The network.
     rough: &'a Rough,
     /// The services, whose uplinks drop packets.
     subjects: &'a [Subject],
-    /// The schedule.
     schedule: &'a Schedule,
-    /// Its clock.
     clock: Clock,
     /// Actions that have failed; written by the threads of the steps and of the changes.
     failures: AtomicUsize,
@@ -59,7 +56,7 @@ impl<'a> Weather<'a> {
     pub(crate) fn take_steps(&self) {
         for step in &self.schedule.steps {
             for (at, is_on) in [(step.at, true), (step.end(), false)] {
-                self.clock.sleep_until(at);
+                sleep_until(self.clock.at(at));
                 let action = format!("{}: {}", if is_on { "begins" } else { "ends" }, step.name());
                 self.report(at, &action, self.switch(step.fault, is_on));
             }
@@ -69,7 +66,7 @@ impl<'a> Weather<'a> {
     /// Applies each change at its time.
     pub(crate) fn change_relays(&self) {
         for (at, change, target) in &self.schedule.changes {
-            self.clock.sleep_until(*at);
+            sleep_until(self.clock.at(*at));
             let relay = self.relay(*target);
             let result = match change {
                 Change::Restart => relay.kill().and_then(|()| relay.revive()),

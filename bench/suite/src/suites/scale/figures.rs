@@ -1,9 +1,11 @@
 //! The bounded figures of `scale`, and its table in the report.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use super::{CORES_IN_USE, Layout, Load, NAME, case_name, subject_name};
-use crate::sample::{Sample, summary};
+use crate::report::section;
+use crate::sample::{self, Sample};
 
 /// Returns each bound's name and value.
 pub(crate) fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 3] {
@@ -24,19 +26,9 @@ pub(crate) fn is_left_out(samples: &[Sample]) -> bool {
 /// Returns the table for the report's first page; empty without a run.
 pub(crate) fn report(samples: &[Sample]) -> String {
     let of_suite = samples.iter().filter(|one| one.suite == NAME);
-    let mut counts = Vec::from_iter(
-        of_suite.filter_map(|one| one.subject.split(' ').next()?.parse::<usize>().ok()),
-    );
-    counts.sort_unstable();
-    counts.dedup();
-    if counts.is_empty() {
-        return String::new();
-    }
-    let mut text =
-        "\n## Instances\n\nIn parentheses: the cores in use, and the CPU time of a client \
-        in ms or of a byte in ns.\n\n\
-        | mode | instances | new clients a second | downloads, Mbit/s |\n|---|---|---|---|\n"
-            .to_owned();
+    let counts = of_suite.filter_map(|one| one.subject.split(' ').next()?.parse().ok());
+    let counts: BTreeSet<usize> = counts.collect();
+    let mut rows = String::new();
     for layout in Layout::ALL {
         for &instances in &counts {
             let cell = |load: Load| {
@@ -49,10 +41,15 @@ pub(crate) fn report(samples: &[Sample]) -> String {
                 continue;
             }
             let cells = cells.map(Option::unwrap_or_default).join(" | ");
-            let _ = writeln!(text, "| {} | {instances} | {cells} |", layout.name());
+            let _ = writeln!(rows, "| {} | {instances} | {cells} |", layout.name());
         }
     }
-    text
+    section(
+        "Instances\n\nIn parentheses: the cores in use, and the CPU time of a client in ms or of a \
+         byte in ns.",
+        "mode | instances | new clients a second | downloads, Mbit/s",
+        &rows,
+    )
 }
 
 fn median(
@@ -62,6 +59,5 @@ fn median(
     instances: usize,
     figure: &str,
 ) -> Option<f64> {
-    let name = subject_name(instances);
-    Some(summary(samples, NAME, &case_name(layout, load), &[&name], figure)?.median)
+    sample::median(samples, (NAME, &case_name(layout, load)), &[&subject_name(instances)], figure)
 }

@@ -1,20 +1,16 @@
 //! The loads of `scale` at the far end. Each is more than the instances can carry.
 
-use std::collections::HashMap;
-use std::thread::sleep;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
+use kit::{Value, json, pause};
 use rustbalance_lab::measure::thread_cpu_seconds;
 use rustbalance_lab::quota::Quotas;
-use serde_json::{Value, json};
 
 use super::{CORES_IN_USE, Load};
-use crate::bench::{Level, cost_of};
-use crate::far_end::{FarEnd, Setup};
+use crate::bench::Level;
+use crate::far_end::{FarEnd, number};
 use crate::sample::Values;
-use crate::site::Site;
-use crate::subject::Subject;
 
 /// The fewest downloads. A quota lengthens round trips, so fewer would wait for their SENDMEs.
 const DOWNLOADS_MIN: usize = 256;
@@ -27,11 +23,8 @@ const THREAD_PERCENT_MAX: f64 = 110.0;
 
 /// A running service with its far end.
 pub(super) struct Loads<'a> {
-    pub(super) site: &'a Site,
     pub(super) level: Level,
     pub(super) far: &'a FarEnd,
-    pub(super) subject: &'a Subject,
-    pub(super) setup: Setup,
     /// Each data thread's part of a CPU, in percent.
     pub(super) quota: Option<f64>,
 }
@@ -48,39 +41,41 @@ impl Loads<'_> {
     /// The first clients let the pools of stems grow, and are not counted.
     fn clients(&self) -> Result<Values> {
         let _quotas = self.quotas()?;
-        let waiting = 32 * self.setup.instances;
+        let waiting = 32 * self.far.setup.instances;
         self.join(self.users_for(3000), waiting)?;
         let users = self.users_for(5000);
         let (answer, mut values, cpu_seconds) = self.watch(|| self.join(users, waiting))?;
         values.insert(Load::Clients.rate(), number(&answer, "clients_per_second")?);
-        values.insert("cpu_ms_per_client", cpu_seconds * 1e3 / users as f64);
+        values.insert(Load::Clients.cost(), cpu_seconds * 1e3 / users as f64);
         Ok(values)
     }
 
     /// Counts the bytes of some seconds, in which no download begins or ends.
     fn bytes(&self) -> Result<Values> {
         let users = self.level.pick(2, DOWNLOADS_MIN, DOWNLOADS_MIN).min(self.users_for(8000));
-        self.far.leave(self.site, self.subject, 0)?;
+        self.far.leave(0)?;
         self.join(users, 1)?;
-        self.far.ask(&json!({ "download": { "users": users } }))?;
+        self.far.ask("download", &json!({ "users": users }))?;
         // The service reads ahead from its backend at first.
-        sleep(self.span() / 4);
+        pause(self.span() / 4);
         let quotas = self.quotas()?;
-        sleep(self.span() / 4);
-        let wait = json!({ "wait": { "seconds": self.span().as_secs_f64() } });
-        let (answer, values, cpu_seconds) = self.watch(|| self.far.ask(&wait))?;
+        pause(self.span() / 4);
+        let wait = json!({ "seconds": self.span().as_secs_f64() });
+        let (answer, mut values, cpu_seconds) = self.watch(|| self.far.ask("wait", &wait))?;
         drop(quotas);
-        self.far.leave(self.site, self.subject, 0)?;
-        with_bytes(values, number(&answer, "received_bytes")?, &answer, cpu_seconds)
+        self.far.leave(0)?;
+        let bytes = number(&answer, "received_bytes")?;
+        values.insert(Load::Bytes.rate(), bytes * 8e-6 / number(&answer, "seconds")?);
+        values.insert(Load::Bytes.cost(), cpu_seconds * 1e9 / bytes);
+        Ok(values)
     }
 
     /// Runs a command. Returns its result, the CPU that each thread and the far end have used of
     /// what they may, and the CPU seconds of the service.
-    fn watch<T>(&self, command: impl FnOnce() -> Result<T>) -> Result<(T, Values, f64)> {
-        let threads = || thread_cpu_seconds(self.subject.tree.roots[0]);
-        let before: HashMap<String, f64> = threads();
-        let ((result, cost), far) =
-            cost_of(&self.far.tree, || cost_of(&self.subject.tree, command))?;
+    fn watch(&self, command: impl FnOnce() -> Result<Value>) -> Result<(Value, Values, f64)> {
+        let threads = || thread_cpu_seconds(self.far.service().pid());
+        let before = threads();
+        let (result, cost, far) = self.far.costs_of(command)?;
         let allowed_seconds = cost.seconds * self.quota.unwrap_or(100.0) / 100.0;
         let mut values = Values::from([
             ("seconds", cost.seconds),
@@ -108,20 +103,17 @@ impl Loads<'_> {
     }
 
     fn quotas(&self) -> Result<Option<Quotas>> {
-        let pid = self.subject.tree.roots[0];
+        let pid = self.far.service().pid();
         self.quota.map(|percent| Quotas::for_data_threads(pid, percent)).transpose()
     }
 
     fn join(&self, users: usize, waiting: usize) -> Result<Value> {
-        let answer = self.far.ask(&json!({ "join": {
-            "onion": self.subject.onion, "users": users, "waiting": waiting,
-        } }))?;
-        Ok(answer)
+        self.far.send("join", json!({ "users": users, "waiting": waiting }))
     }
 
     /// Returns the CPUs that all data threads have together.
     fn cpus(&self) -> f64 {
-        self.setup.instances as f64 * self.quota.unwrap_or(100.0) / 100.0
+        self.far.setup.instances as f64 * self.quota.unwrap_or(100.0) / 100.0
     }
 
     /// Returns the number of users, at so many for each whole CPU.
@@ -134,15 +126,4 @@ impl Loads<'_> {
     fn span(&self) -> Duration {
         Duration::from_millis(self.level.pick(400, 4000, 6000))
     }
-}
-
-/// Adds the figures of so many bytes, which a command with this `answer` has moved.
-fn with_bytes(mut values: Values, bytes: f64, answer: &Value, cpu_seconds: f64) -> Result<Values> {
-    values.insert(Load::Bytes.rate(), bytes * 8e-6 / number(answer, "seconds")?);
-    values.insert("cpu_ns_per_byte", cpu_seconds * 1e9 / bytes);
-    Ok(values)
-}
-
-fn number(answer: &Value, name: &str) -> Result<f64> {
-    answer[name].as_f64().with_context(|| format!("the answer has no {name}"))
 }

@@ -3,14 +3,15 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
-use nix::sys::signal::Signal;
-use rustbalance_lab::open_loop::PORT;
-use rustbalance_lab::{Lab, OnionService, OnionServiceSpec};
+use kit::{Lab, Signal};
+use rustbalance_lab::{OnionService, OnionServiceSpec};
 
 use super::case::{Program, Topology};
-use super::deployment::{Deployment, Machine, signal, wait_for_end};
+use super::deployment::{Deployment, Machine};
 use super::plan::Plan;
 use super::schedule::Event;
+use crate::processes::{signal, wait_for_end};
+use crate::site::WEB;
 use crate::subject::SINGLE_ONION_TORRC;
 
 /// The events that C tor has.
@@ -33,12 +34,10 @@ impl<'a> Daemons<'a> {
         machines: &'a [Machine],
         plan: &Plan<'_>,
     ) -> Result<Daemons<'a>> {
-        let mut spec = OnionServiceSpec::instance(vec![(PORT, lab.pattern_backend()?)]);
+        let mut spec = OnionServiceSpec::instance(vec![(WEB, lab.pattern_backend()?)]);
         if plan.program == Program::CTor {
             spec.vanguards_lite = plan.case.variant().topology != Topology::SingleOnion;
             spec.extra = if spec.vanguards_lite { "" } else { SINGLE_ONION_TORRC }.to_owned();
-        }
-        if plan.program == Program::CTor {
             let daemon = machines[0].lab.onion_service(&spec)?;
             let onion = daemon.hostname.clone();
             let daemons = vec![(&machines[0], daemon)];
@@ -68,10 +67,8 @@ impl Deployment for Daemons<'_> {
         match event {
             Event::Reload => signal(daemon.pid, Signal::SIGHUP)?,
             Event::Restart | Event::Kill => {
-                signal(
-                    daemon.pid,
-                    if event == Event::Kill { Signal::SIGKILL } else { Signal::SIGTERM },
-                )?;
+                let stop = if event == Event::Kill { Signal::SIGKILL } else { Signal::SIGTERM };
+                signal(daemon.pid, stop)?;
                 wait_for_end(daemon.pid)?;
                 *daemon = machine.lab.restart_onion_service(daemon)?;
             }

@@ -5,13 +5,12 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
+use kit::{Client, Lab, fetch_page, pause, wait_until};
 use rustbalance_lab::client::IMPATIENT;
-use rustbalance_lab::open_loop::fetch_page;
-use rustbalance_lab::{Client, Lab, wait_until};
 
-use super::deployment::WAIT_SECONDS_MAX;
 use super::figures::{NEXT_PAGE, REFETCHED};
 use super::tally::PATIENCE;
+use crate::processes::WAIT_SECONDS_MAX;
 use crate::sample::Values;
 
 /// A client that is not served so long after a crash gives up, and that time is its result.
@@ -19,39 +18,22 @@ const NEXT_PAGE_SECONDS_MAX: u64 = 120;
 /// From a crash to the next request: relays have heard of the closed links by then.
 const NEXT_REQUEST_AFTER: Duration = Duration::from_secs(1);
 
-/// The settings that all clients of a trial share.
-pub(crate) struct Settings<'a> {
-    /// The directory for their logs, if those are kept.
-    pub logs: Option<&'a Path>,
+/// Starts a client with `extra` lines in its torrc. Its log goes to `logs`.
+pub(crate) fn start(lab: &Lab, name: &str, logs: Option<&Path>, extra: &str) -> Result<Client> {
+    // With the default of 32, the users of one process would wait for each other.
+    let mut torrc = format!("{IMPATIENT}MaxClientCircuitsPending 1024\n{extra}\n");
+    if let Some(logs) = logs {
+        torrc += &format!("Log [rend]info notice file {}/client-{name}.log\n", logs.display());
+    }
+    Ok(lab.client_with(name, &torrc)?.with_timeout(PATIENCE))
 }
 
-impl Settings<'_> {
-    /// Starts a client, with the private line `key` if the service is private.
-    pub(crate) fn start(&self, lab: &Lab, name: &str, key: Option<&str>) -> Result<Client> {
-        self.start_with(lab, name, key, "")
-    }
-
-    /// As [`Settings::start`], with `extra` lines in its torrc.
-    pub(crate) fn start_with(
-        &self,
-        lab: &Lab,
-        name: &str,
-        key: Option<&str>,
-        extra: &str,
-    ) -> Result<Client> {
-        // With the default of 32, the users of one process would wait for each other.
-        let mut torrc = format!("{IMPATIENT}MaxClientCircuitsPending 1024\n{extra}");
-        if let Some(logs) = self.logs {
-            torrc += &format!("Log [rend]info notice file {}/client-{name}.log\n", logs.display());
-        }
-        if let Some(key) = key {
-            let dir = lab.dir().join(format!("keys-{name}"));
-            std::fs::DirBuilder::new().mode(0o700).create(&dir)?;
-            std::fs::write(dir.join("service.auth_private"), key)?;
-            torrc += &format!("ClientOnionAuthDir {}\n", dir.display());
-        }
-        Ok(lab.client_with(name, &torrc)?.with_timeout(PATIENCE))
-    }
+/// Returns the line of a torrc that gives a client the private line `key`.
+pub(crate) fn with_key(lab: &Lab, name: &str, key: &str) -> Result<String> {
+    let dir = lab.dir().join(format!("keys-{name}"));
+    std::fs::DirBuilder::new().mode(0o700).create(&dir)?;
+    std::fs::write(dir.join("service.auth_private"), key)?;
+    Ok(format!("ClientOnionAuthDir {}", dir.display()))
 }
 
 /// Waits until a client is served with a descriptor that it has just fetched.
@@ -64,7 +46,7 @@ pub(crate) fn refresh(client: &Client, onion: &str) -> Result<()> {
             return result.context("the service cannot be reached");
         }
         // C tor would put off an earlier NEWNYM, into the measurement.
-        std::thread::sleep(Duration::from_secs(11));
+        pause(Duration::from_secs(11));
     }
 }
 
@@ -73,7 +55,7 @@ pub(crate) fn next_page(client: &Client, onion: &str) -> Result<Values> {
     let crashed = Instant::now();
     let query = format!("GETINFO hs/client/desc/id/{}", onion.trim_end_matches(".onion"));
     let held = client.control()?.command(&query).context("the client holds no descriptor")?;
-    std::thread::sleep(NEXT_REQUEST_AFTER);
+    pause(NEXT_REQUEST_AFTER);
     let page = wait_until("a page", NEXT_PAGE_SECONDS_MAX, || fetch_page(client, onion).ok());
     let seconds = crashed.elapsed().as_secs_f64();
     let has_served = page.is_ok() && client.control()?.command(&query).ok() == Some(held);

@@ -11,7 +11,8 @@ use super::case::{Case, Program};
 use super::schedule::Event;
 use super::tally::NO_EVENT;
 use crate::plot;
-use crate::sample::{Sample, Summary};
+use crate::report::section;
+use crate::sample::{Sample, Summary, median_of};
 
 /// New clients that had their page within 5 s.
 pub(crate) const SERVED: &str = "served";
@@ -65,12 +66,12 @@ impl<'a> Selection<'a> {
     }
 
     /// Reduces a figure's values: `None` without any, and no number after a failure.
-    fn reduce(&self, figure: &str, reduce: fn(&[f64]) -> Option<f64>) -> Option<f64> {
+    fn reduce(&self, figure: &str, reduce: fn(Vec<f64>) -> Option<f64>) -> Option<f64> {
         if self.0.iter().any(|sample| sample.void.is_some() && !sample.had_stuck_clients()) {
             return Some(f64::NAN);
         }
         let values = self.0.iter().filter_map(|sample| sample.values.get(figure).copied());
-        reduce(&values.collect::<Vec<_>>())
+        reduce(values.collect())
     }
 
     fn sum(&self, figure: &str) -> Option<f64> {
@@ -82,7 +83,7 @@ impl<'a> Selection<'a> {
     }
 
     fn median(&self, figure: &str) -> Option<f64> {
-        self.reduce(figure, |values| Some(Summary::of(values)?.median))
+        self.reduce(figure, median_of)
     }
 
     /// Returns how many of `per` new clients had one of these outcomes.
@@ -141,9 +142,6 @@ fn production_excess(samples: &[Sample]) -> Option<f64> {
 }
 
 /// Returns the suite's part of the report, and draws its picture into `dir`.
-///
-/// # Errors
-/// When the picture cannot be written.
 pub(crate) fn report(dir: &Path, samples: &[Sample]) -> Result<String> {
     let mut periods: Vec<&Sample> =
         samples.iter().filter(|sample| sample.suite == NAME && sample.void.is_none()).collect();
@@ -151,11 +149,7 @@ pub(crate) fn report(dir: &Path, samples: &[Sample]) -> Result<String> {
         return Ok(String::new());
     }
     periods.sort_by_key(|sample| &sample.case);
-    let mut text =
-        "\n## Clients under steady load\n\n![Served, late and lost clients](steady.svg)\n\n\
-        | case: event | subject | times | served | late | lost | downloads cut | \
-        longest time without service, s |\n|---|---|---|---|---|---|---|---|\n"
-            .to_owned();
+    let mut text = String::new();
     let mut rows = Vec::new();
     for group in periods.chunk_by(|a, b| a.case == b.case && a.subject == b.subject) {
         let Sample { case, subject, .. } = group[0];
@@ -165,14 +159,17 @@ pub(crate) fn report(dir: &Path, samples: &[Sample]) -> Result<String> {
             [SERVED, LATE, LOST].map(|figure| group.sum(figure).unwrap_or_default());
         let cut = group.sum(DOWNLOADS_CUT).map_or(String::new(), |cut| cut.to_string());
         let gap = group.most(GAP).map_or(String::new(), |gap| format!("{gap:.1}"));
-        writeln!(
-            text,
-            "| {case} | {subject} | {times} | {served} | {late} | {lost} | {cut} | {gap} |"
-        )?;
+        let counts = format!("{times} | {served} | {late} | {lost}");
+        writeln!(text, "| {case} | {subject} | {counts} | {cut} | {gap} |")?;
         rows.push((format!("{case}, {subject}"), [served, late, lost]));
     }
     plot::shares(&dir.join("steady.svg"), [SERVED, LATE, LOST], &rows)?;
-    Ok(text)
+    Ok(section(
+        "Clients under steady load\n\n![Served, late and lost clients](steady.svg)",
+        "case: event | subject | times | served | late | lost | downloads cut | \
+         longest time without service, s",
+        &text,
+    ))
 }
 
 /// Returns the two parts of a sample's case.
@@ -185,15 +182,7 @@ mod tests {
     use super::{LATE, LOST, NAME, SERVED, Sample, bounded};
 
     fn period(case: &str, subject: &str, [served, late, lost]: [f64; 3]) -> Sample {
-        let values = [(SERVED, served), (LATE, late), (LOST, lost)].into();
-        Sample {
-            suite: NAME,
-            case: case.into(),
-            subject: subject.into(),
-            round: 0,
-            values,
-            void: None,
-        }
+        Sample::new((NAME, case), subject, 0, [(SERVED, served), (LATE, late), (LOST, lost)])
     }
 
     fn value(samples: &[Sample], name: &str) -> Option<f64> {

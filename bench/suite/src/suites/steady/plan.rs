@@ -1,8 +1,9 @@
 //! The plan of a trial: the events, nodes and streams that follow from its case and the arguments.
 
-use std::path::Path;
+use std::path::PathBuf;
 use std::time::Duration;
 
+use anyhow::{Context as _, Result};
 use clap::ValueEnum as _;
 
 use super::case::{Case, Program, Topology};
@@ -17,18 +18,13 @@ const CRASHES: usize = 3;
 
 /// One program in one case.
 pub(crate) struct Plan<'a> {
-    /// The case.
     pub case: Case,
-    /// The program.
     pub program: Program,
-    /// The suite's arguments.
     pub options: &'a Options,
     /// The value of `--rounds`.
     pub rounds: Option<usize>,
     /// Whether the trial only shows that the suite works.
     pub is_smoke: bool,
-    /// The rustbalance binary.
-    pub binary: &'a Path,
 }
 
 impl Plan<'_> {
@@ -80,6 +76,14 @@ impl Plan<'_> {
                 variant.auth.then(|| fixed(Event::Remove)).into_iter().chain(drawn).collect()
             }
         }
+    }
+
+    /// Makes the trial's directory below that of `--logs`.
+    pub(crate) fn log_directory(&self) -> Result<Option<PathBuf>> {
+        let Some(logs) = &self.options.logs else { return Ok(None) };
+        let dir = logs.join(format!("{}-{:?}", self.case, self.program));
+        std::fs::create_dir_all(&dir).with_context(|| format!("cannot make {}", dir.display()))?;
+        Ok(Some(dir.canonicalize()?))
     }
 
     /// Returns the streams that are kept open beside the new clients.

@@ -2,48 +2,48 @@
 //! beside a C tor that has one `HiddenServicePort` for each backend. Each has its own machine, web
 //! site and visitors, and each event happens to both at once.
 //!
-//! The schedule has fifteen equal slots. An event lasts for half of its slot, and counts
-//! the pages of the whole slot. Five slots without a visitor precede the last one.
+//! The schedule has fifteen equal periods. An event lasts for half of its period, and counts
+//! the pages of the whole period. Five periods without a visitor precede the last one.
 
 mod site;
 mod visitors;
 
 use std::ops::Range;
-use std::thread::{scope, sleep};
+use std::thread::scope;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use nix::sys::signal::Signal;
-use rustbalance_lab::{Lab, OnionService, OnionServiceSpec, repository};
+use kit::{Lab, Process, Signal};
+use rustbalance_lab::{OnionService, OnionServiceSpec};
 
-pub(crate) use self::site::BACKENDS;
 use self::site::{Mode, WebSite};
-use self::visitors::{PageLoad, Visitors};
+use self::visitors::{Browsers, PageLoad};
 use super::case::Program;
-use super::clients::Settings;
-use super::deployment::{Machine, signal};
+use super::deployment::Machine;
 use super::figures::{GREEDY_EVENT, LATE, LOST, SERVED, VISITORS};
-use super::nodes::Node;
+use super::nodes;
 use super::plan::Plan;
-use super::tally::NO_EVENT;
-use super::trial::{PeriodFigures, log_directory};
+use super::tally::{LATE_AFTER, NO_EVENT};
+use super::trial::PeriodFigures;
+use crate::ours;
+use crate::processes::{raise_file_limit, signal};
+use crate::recipe::{self, BACKENDS};
 use crate::sample::{STUCK, Values};
+use crate::threads::{sleep_until, try_side_by_side};
 
-/// New visitors a second, unless `--rate` is given. A visit lasts three quarters of a slot, so 180
-/// browsers keep their connections.
+/// New visitors a second, unless `--rate` is given. A visit lasts three quarters of a period, so
+/// 180 browsers keep their connections.
 const RATE: u32 = 2;
 const MINUTES: u64 = 30;
-const QUIET_SLOTS: u32 = 5;
-const SMOKE_SLOT: Duration = Duration::from_secs(1);
-/// A page that takes longer is late.
-const LATE_AFTER: Duration = Duration::from_secs(5);
+const QUIET_PERIODS: u32 = 5;
+const SMOKE_PERIOD: Duration = Duration::from_secs(1);
 
 /// Something that happens to a site.
 #[derive(Clone, Copy)]
 enum SiteEvent {
     /// So many application servers answer in this way.
     Answers(usize, Mode),
-    /// All application servers stop, and are started after a tenth of the slot.
+    /// All application servers stop, and are started after a tenth of the period.
     Restart,
     /// A reload adds a third backend, and another removes it.
     Scale,
@@ -57,7 +57,7 @@ const SLOW: Mode = Mode { page_seconds: 2.5, check_seconds: 2.5, ..Mode::USUAL }
 /// The workers manage half of the pages that are asked for. A check waits in the same queue.
 const SATURATED: Mode = Mode { page_seconds: 8.0, ..Mode::USUAL };
 
-/// The slots before the quiet ones.
+/// The periods before the quiet ones.
 const SCHEDULE: [(&str, SiteEvent); 9] = [
     (NO_EVENT, SiteEvent::Answers(2, Mode::USUAL)),
     ("slow", SiteEvent::Answers(2, SLOW)),
@@ -71,9 +71,8 @@ const SCHEDULE: [(&str, SiteEvent); 9] = [
 ];
 
 /// The program in front of a site.
-enum Front<'a> {
-    /// The process, and its configuration.
-    RustBalance(Node<'a>, String),
+enum Front {
+    RustBalance(Box<Process>),
     CTor(OnionService),
 }
 
@@ -81,21 +80,21 @@ enum Front<'a> {
 #[derive(Clone, Copy)]
 struct Timetable {
     start: Instant,
-    slot: Duration,
+    period: Duration,
     rate: u32,
 }
 
 /// One program with its site and its visitors.
 struct Subject<'a> {
-    front: Front<'a>,
+    front: Front,
     site: WebSite<'a>,
-    visitors: Visitors,
+    visitors: Browsers,
 }
 
 /// Runs the schedule, and returns each program's figures.
 pub(super) fn run(lab: &Lab, plan: &Plan<'_>) -> Result<Vec<(Program, PeriodFigures)>> {
     // Each connection of a browser is a descriptor here, in its tor, and in the subject.
-    crate::plane::load::raise_file_limit();
+    raise_file_limit();
     let has_peer = !plan.options.no_peers;
     let programs =
         Vec::from_iter([Program::RustBalance].into_iter().chain(has_peer.then_some(Program::CTor)));
@@ -105,23 +104,24 @@ pub(super) fn run(lab: &Lab, plan: &Plan<'_>) -> Result<Vec<(Program, PeriodFigu
         subjects.push(Subject::start(lab, machine, &Plan { program: *program, ..*plan })?);
     }
     let length = Duration::from_secs(60 * plan.options.minutes.unwrap_or(MINUTES));
-    let slot =
-        if plan.is_smoke { SMOKE_SLOT } else { length / (SCHEDULE.len() as u32 + QUIET_SLOTS + 1) };
-    let times = Timetable { start: Instant::now(), slot, rate: plan.options.rate.unwrap_or(RATE) };
-    let pages: Result<Vec<_>> = scope(|scope| {
-        let threads = subjects.iter_mut().map(|subject| scope.spawn(move || subject.run(times)));
-        Vec::from_iter(threads).into_iter().map(|thread| thread.join().expect("no panic")).collect()
-    });
+    let period = if plan.is_smoke {
+        SMOKE_PERIOD
+    } else {
+        length / (SCHEDULE.len() as u32 + QUIET_PERIODS + 1)
+    };
+    let times =
+        Timetable { start: Instant::now(), period, rate: plan.options.rate.unwrap_or(RATE) };
+    let pages = try_side_by_side(&mut subjects, |subject| subject.run(times))?;
     // An event compares the two subjects, so a stuck client of either voids it for both.
     let with_control = |mut values: Values, span: &Range<Instant>| {
         let stuck = subjects.iter().map(|subject| subject.visitors.check.stuck_during(span));
         values.insert(STUCK, stuck.sum::<usize>() as f64);
         Ok(values)
     };
-    let last_span = times.at(SCHEDULE.len() as u32 + QUIET_SLOTS)..Instant::now();
+    let last_span = times.at(SCHEDULE.len() as u32 + QUIET_PERIODS)..Instant::now();
     let mut figures = Vec::new();
-    for (program, [busy, last]) in programs.into_iter().zip(pages?) {
-        if let Some(logs) = log_directory(&Plan { program, ..*plan })? {
+    for (program, [busy, last]) in programs.into_iter().zip(pages) {
+        if let Some(logs) = (Plan { program, ..*plan }).log_directory()? {
             std::fs::write(logs.join("pages.log"), times.list(busy.iter().chain(&last)))?;
         }
         let mut periods = PeriodFigures::new();
@@ -130,78 +130,62 @@ pub(super) fn run(lab: &Lab, plan: &Plan<'_>) -> Result<Vec<(Program, PeriodFigu
             let pages = busy.iter().filter(|page| span.contains(&page.begun));
             periods.push((name.to_owned(), with_control(times.count(pages), &span)));
         }
-        periods.push((
-            "after the quiet".to_owned(),
-            with_control(times.count(last.iter()), &last_span),
-        ));
+        let values = with_control(times.count(last.iter()), &last_span);
+        periods.push(("after the quiet".to_owned(), values));
         figures.push((program, periods));
     }
     Ok(figures)
 }
 
-/// Returns the first block of this language on the manual's page.
-pub(crate) fn recipe(language: &str) -> Result<String> {
-    let page = std::fs::read_to_string(repository().join("docs/tutorials/production.md"))?;
-    let block =
-        page.split_once(&format!("```{language}\n")).and_then(|(_, rest)| rest.split_once("```"));
-    Ok(block.with_context(|| format!("production.md has no {language} block"))?.0.to_owned())
-}
-
-/// Sleeps until `time`, if that is still to come.
-pub(crate) fn sleep_until(time: Instant) {
-    sleep(time.saturating_duration_since(Instant::now()));
-}
-
 impl<'a> Subject<'a> {
-    fn start(lab: &Lab, machine: &'a Machine, plan: &Plan<'a>) -> Result<Subject<'a>> {
-        let logs = log_directory(plan)?;
-        let site = WebSite::start(&machine.lab, &recipe("nginx")?)?;
+    fn start(lab: &Lab, machine: &'a Machine, plan: &Plan<'_>) -> Result<Subject<'a>> {
+        let logs = plan.log_directory()?;
+        let site = WebSite::start(&machine.lab)?;
         let (onion, front) = if plan.program == Program::RustBalance {
-            let text = format!("state_dir = \"state\"\n{}{}", recipe("toml")?, lab.arti_toml());
-            let log = logs.as_deref().unwrap_or(lab.dir()).join("node.log");
-            let mut node = Node::new(machine, plan, log)?;
-            node.start_with(&text)?;
-            (node.onion()?, Front::RustBalance(node, text))
+            let config = ours::logging(recipe::config()?, logs.as_deref(), "node.log")?;
+            let process = ours::start(&config, &machine.lab, &ours::place(&machine.lab))?;
+            (process.onion.clone(), Front::RustBalance(process.into()))
         } else {
-            let ports = BACKENDS[..2].iter().map(|backend| (80, (*backend).to_owned())).collect();
+            let ports = recipe::c_tor_ports();
             let spec = OnionServiceSpec { ports, vanguards_lite: true, extra: String::new() };
             let daemon = machine.lab.onion_service(&spec)?;
             (daemon.hostname.clone(), Front::CTor(daemon))
         };
-        let settings = Settings { logs: logs.as_deref() };
-        let visitors = Visitors::start(lab, &settings, &format!("{:?}", plan.program), onion)?;
+        let visitors =
+            Browsers::start(lab, &format!("{:?}", plan.program), logs.as_deref(), onion)?;
         Ok(Subject { front, site, visitors })
     }
 
-    /// Goes through the schedule. Returns the pages before the quiet slots, and those after them.
+    /// Goes through the schedule. Returns the pages before the quiet periods, and those after them.
     fn run(&mut self, times: Timetable) -> Result<[Vec<PageLoad>; 2]> {
         let Subject { front, site, visitors } = self;
-        let browse = |slots| visitors.browse(times.rate, times.slot * 3 / 8, times.slot * slots);
-        let busy_slots = SCHEDULE.len() as u32;
+        let browse =
+            |periods| visitors.browse(times.rate, times.period * 3 / 8, times.period * periods);
+        let busy_periods = SCHEDULE.len() as u32;
         let busy = scope(|scope| {
-            let load = scope.spawn(|| browse(busy_slots));
+            let load = scope.spawn(|| browse(busy_periods));
             for (number, (name, event)) in (0..).zip(SCHEDULE) {
-                // By then the pages of the slot before have arrived.
-                sleep_until(times.at(number) + times.slot / 20);
-                event.play(front, site, visitors, times.slot).context(name)?;
+                // By then the pages of the period before have arrived.
+                sleep_until(times.at(number) + times.period / 20);
+                event.play(front, site, visitors, times.period).context(name)?;
             }
             load.join().expect("no panic")
         })?;
-        sleep_until(times.at(busy_slots + QUIET_SLOTS));
+        sleep_until(times.at(busy_periods + QUIET_PERIODS));
         Ok([busy, browse(1)?])
     }
 }
 
 impl SiteEvent {
-    /// Begins the event, and ends it after half a `slot`.
+    /// Begins the event, and ends it after half a `period`.
     fn play(
         self,
-        front: &Front<'_>,
+        front: &Front,
         site: &mut WebSite<'_>,
-        visitors: &Visitors,
-        slot: Duration,
+        visitors: &Browsers,
+        period: Duration,
     ) -> Result<()> {
-        let end = Instant::now() + slot / 2;
+        let end = Instant::now() + period / 2;
         match (self, front) {
             (SiteEvent::Answers(count, mode), _) => {
                 site.set_mode(count, mode)?;
@@ -210,7 +194,7 @@ impl SiteEvent {
             }
             (SiteEvent::Restart, _) => {
                 site.stop_applications()?;
-                sleep(slot / 10);
+                kit::pause(period / 10);
                 site.start_applications()
             }
             (SiteEvent::Scale, _) => {
@@ -224,23 +208,20 @@ impl SiteEvent {
                 sleep_until(end);
                 Ok(())
             }
-            (SiteEvent::Upgrade, Front::RustBalance(node, _)) => {
-                node.command(&["upgrade"]).map(drop)
-            }
+            (SiteEvent::Upgrade, Front::RustBalance(process)) => nodes::upgrade(process).map(drop),
             (SiteEvent::Upgrade, Front::CTor(_)) => Ok(()),
         }
     }
 }
 
-impl Front<'_> {
+impl Front {
     /// Reloads with or without the third backend.
     fn set_third_backend(&self, is_wanted: bool) -> Result<()> {
-        let [first, _, third] = BACKENDS;
+        let [first, second, third] = BACKENDS;
         match self {
-            Front::RustBalance(node, text) => {
-                let scaled = text.replacen("backends = [", &format!("backends = [{third:?}, "), 1);
-                ensure!(scaled != *text, "the recipe has no list of backends");
-                node.reload_with(if is_wanted { &scaled } else { text })
+            Front::RustBalance(process) => {
+                let scaled = process.config.clone().backends([third, first, second]);
+                nodes::reload(process, if is_wanted { &scaled } else { &process.config })
             }
             Front::CTor(daemon) => {
                 let torrc = daemon.hs_dir.with_file_name("torrc");
@@ -256,14 +237,14 @@ impl Front<'_> {
 }
 
 impl Timetable {
-    /// Returns when slot `number` begins.
+    /// Returns when period `number` begins.
     fn at(self, number: u32) -> Instant {
-        self.start + self.slot * number
+        self.start + self.period * number
     }
 
-    /// Returns the figures of the pages of one slot.
+    /// Returns the figures of the pages of one period.
     fn count<'a>(self, pages: impl Iterator<Item = &'a PageLoad>) -> Values {
-        let visitors = f64::from(self.rate) * self.slot.as_secs_f64();
+        let visitors = f64::from(self.rate) * self.period.as_secs_f64();
         let mut values =
             Values::from([(SERVED, 0.0), (LATE, 0.0), (LOST, 0.0), (VISITORS, visitors)]);
         for page in pages {

@@ -14,7 +14,7 @@ const PAUSE_SECONDS: RangeInclusive<u64> = 15..=30;
 /// Something that happens to one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Event {
-    /// `rustbalance upgrade`, or SIGUSR2 for a binary without that command
+    /// `rustbalance upgrade`
     Upgrade,
     /// SIGHUP with a changed setting of the service
     Reload,
@@ -43,7 +43,6 @@ impl Event {
 /// An entry of a schedule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Step {
-    /// The event.
     pub event: Event,
     /// The node that it happens to.
     pub node: usize,

@@ -1,15 +1,14 @@
 //! The long downloads and idle streams of `steady`. Each is followed by another one when it ends.
 
 use std::io::{ErrorKind, Read as _};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Result, bail};
-use rustbalance_lab::Client;
-use rustbalance_lab::client::{Stream, fresh_user};
-use rustbalance_lab::open_loop::{PORT, Request};
+use anyhow::{Context as _, Result, bail};
+use kit::{Client, Request, Visitors, fresh_user};
+use rustbalance_lab::client::Stream;
 use rustbalance_lab::pattern::{self, BYTES_PER_SECOND, PAGE_BYTES, WrongByte};
+
+use crate::site::WEB;
 
 /// A download takes 25 s, so the default `drain_s` lets it finish.
 const DOWNLOAD_BYTES: usize = 25 * BYTES_PER_SECOND;
@@ -26,46 +25,41 @@ pub(crate) enum Usage {
 }
 
 /// The running streams. None is opened after the drop; the open ones end with their clients.
-#[derive(Default)]
-pub(crate) struct Streams {
-    /// Set by the drop, read by the threads.
-    is_over: Arc<AtomicBool>,
-    /// The streams that have ended; written by the threads.
-    ended: Arc<Mutex<Vec<(Usage, Request)>>>,
-}
+pub(crate) struct Streams(Vec<(Usage, Visitors)>);
+
+/// Marks a stream that did not open.
+const NOT_OPENED: &str = "no stream";
 
 impl Streams {
-    /// Keeps one more stream open.
-    pub(crate) fn add(&self, usage: Usage, client: &Client, onion: &str) {
-        let is_over = Arc::clone(&self.is_over);
-        let ended = Arc::clone(&self.ended);
-        let client = client.clone();
-        let onion = onion.to_owned();
-        std::thread::spawn(move || {
-            while !is_over.load(Ordering::Relaxed) {
-                // The open loop measures whether new clients get a stream.
-                if let Ok(mut stream) = client.stream(&onion, PORT, &fresh_user()) {
-                    let request = Request::timed(Instant::now(), || match usage {
-                        Usage::Download => pattern::fetch(&mut stream, DOWNLOAD_BYTES),
-                        Usage::Idle => stay_idle(&mut stream),
-                    });
-                    ended.lock().unwrap_or_else(PoisonError::into_inner).push((usage, request));
-                }
-                std::thread::sleep(PAUSE);
-            }
-        });
+    /// Keeps a stream open for each of the `usages`, through the `clients` in turn.
+    pub(crate) fn start(usages: &[Usage], clients: &[Client], onion: &str) -> Streams {
+        let streams = usages.iter().zip(clients.iter().cycle());
+        Streams(streams.map(|(usage, client)| (*usage, keep_open(*usage, client, onion))).collect())
     }
 
-    /// Returns the streams that have ended.
+    /// Returns the streams that have ended. The new clients measure whether streams open.
     pub(crate) fn finish(self) -> Vec<(Usage, Request)> {
-        std::mem::take(&mut self.ended.lock().unwrap_or_else(PoisonError::into_inner))
+        let mut ended = Vec::new();
+        for (usage, streams) in self.0 {
+            ended.extend(streams.take_ended().0.into_iter().map(|stream| (usage, stream)));
+        }
+        ended.retain(|(_, one)| {
+            !one.result.as_ref().is_err_and(|why| why.to_string() == NOT_OPENED)
+        });
+        ended
     }
 }
 
-impl Drop for Streams {
-    fn drop(&mut self) {
-        self.is_over.store(true, Ordering::Relaxed);
-    }
+fn keep_open(usage: Usage, client: &Client, onion: &str) -> Visitors {
+    let (client, onion, mut pause) = (client.clone(), onion.to_owned(), Duration::ZERO);
+    Visitors::in_a_row(move || {
+        kit::pause(std::mem::replace(&mut pause, PAUSE));
+        let mut stream = client.stream(&onion, WEB, &fresh_user()).context(NOT_OPENED)?;
+        match usage {
+            Usage::Download => pattern::fetch(&mut stream, DOWNLOAD_BYTES),
+            Usage::Idle => stay_idle(&mut stream),
+        }
+    })
 }
 
 /// Fetches a page, and waits for the stream's end, which is an error.

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::time::{Duration, Instant, SystemTime};
 
-use rustbalance_lab::open_loop::Request;
+use kit::Request;
 use rustbalance_lab::pattern::WrongByte;
 
 use super::figures::{DOWNLOADS_CUT, GAP, LATE, LOST, REMOVED_SERVED, SERVED, WRONG};
@@ -13,17 +13,14 @@ use crate::sample::Values;
 /// The name of the period before the first event.
 pub(crate) const NO_EVENT: &str = "no event";
 /// A client that is served later than this is late.
-const LATE_AFTER: Duration = Duration::from_secs(5);
+pub(crate) const LATE_AFTER: Duration = Duration::from_secs(5);
 /// A client that is not served within this time is lost.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
 /// The time from an event's beginning to that of the next one.
 pub(crate) struct Period {
-    /// The event's name.
     pub event: String,
-    /// When the event began.
     pub begun: Instant,
-    /// The figures so far.
     pub values: Values,
 }
 
@@ -39,16 +36,24 @@ pub(crate) struct Traffic {
     pub ended: Instant,
 }
 
+impl Period {
+    pub(crate) fn new(event: &str, begun: Instant) -> Period {
+        Period { event: event.to_owned(), begun, values: Values::new() }
+    }
+}
+
 impl Traffic {
+    /// Returns no traffic yet, of a trial whose last client begins at `ended`.
+    pub(crate) fn new(ended: Instant) -> Traffic {
+        Traffic { clients: Vec::new(), streams: Vec::new(), removed: Vec::new(), ended }
+    }
+
     /// Adds the counts to the periods, which are in order.
     pub(crate) fn count(&self, periods: &mut [Period]) {
         let starts: Vec<Instant> = periods.iter().map(|period| period.begun).collect();
         let index = |time| starts.partition_point(|start| *start <= time).saturating_sub(1);
-        for period in periods.iter_mut() {
-            period
-                .values
-                .extend([SERVED, LATE, LOST, WRONG, GAP, DOWNLOADS_CUT].map(|name| (name, 0.0)));
-        }
+        let zeros = [SERVED, LATE, LOST, WRONG, GAP, DOWNLOADS_CUT].map(|name| (name, 0.0));
+        periods.iter_mut().for_each(|period| period.values.extend(zeros));
         let mut add = |time, figure, counts: bool| {
             *periods[index(time)].values.entry(figure).or_default() += f64::from(counts);
         };
@@ -65,11 +70,8 @@ impl Traffic {
             add(stream.ended, figure, true);
         }
         for request in self.clients.iter().chain(self.streams.iter().map(|(_, stream)| stream)) {
-            add(
-                request.ended,
-                WRONG,
-                request.result.as_ref().is_err_and(|error| error.is::<WrongByte>()),
-            );
+            let is_wrong = request.result.as_ref().is_err_and(|error| error.is::<WrongByte>());
+            add(request.ended, WRONG, is_wrong);
         }
         for request in &self.removed {
             add(request.begun, REMOVED_SERVED, request.result.is_ok());
@@ -107,14 +109,9 @@ impl Traffic {
         for (time, line) in lines {
             let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
             let time = now.saturating_sub(time.elapsed());
-            let minutes = time.as_secs() / 60;
+            let (hour, minute) = (time.as_secs() / 3600 % 24, time.as_secs() / 60 % 60);
             let seconds = time.as_secs_f64() % 60.0;
-            let _ = writeln!(
-                text,
-                "{:02}:{:02}:{seconds:06.3} {line}",
-                minutes / 60 % 24,
-                minutes % 60
-            );
+            let _ = writeln!(text, "{hour:02}:{minute:02}:{seconds:06.3} {line}");
         }
         text
     }
@@ -122,7 +119,7 @@ impl Traffic {
 
 /// Returns the figure that counts this client.
 pub(crate) fn outcome(client: &Request) -> &'static str {
-    match client.ended - client.begun {
+    match client.time() {
         time if client.result.is_err() || time > PATIENCE => LOST,
         time if time > LATE_AFTER => LATE,
         _ => SERVED,
@@ -138,10 +135,8 @@ mod tests {
         let start = Instant::now();
         let at = |second| start + Duration::from_secs(second);
         let request = |begun, ended, result| Request {
-            begun: at(begun),
             ended: at(ended),
-            round_trip: None,
-            result,
+            ..Request::timed(at(begun), || result)
         };
         let failed = || Err(anyhow::anyhow!("no answer"));
         let traffic = Traffic {
@@ -156,9 +151,7 @@ mod tests {
             removed: vec![request(1, 2, failed()), request(12, 13, Ok(()))],
             ended: at(25),
         };
-        let period =
-            |second| Period { event: String::new(), begun: at(second), values: Values::new() };
-        let mut periods = [0, 10].map(period);
+        let mut periods = [0, 10].map(|second| Period::new("", at(second)));
         traffic.count(&mut periods);
         let figures = [SERVED, LATE, LOST, GAP, WRONG, REMOVED_SERVED];
         let [before, after] = periods.map(|period| figures.map(|figure| period.values[figure]));

@@ -1,16 +1,14 @@
 //! One trial of `steady`: starts a program and its clients, offers the load, and takes the steps.
 
-use std::path::PathBuf;
-use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, anyhow};
-use rustbalance_lab::open_loop::{OpenLoop, fetch_page};
-use rustbalance_lab::{Client, ClientCheck, Lab, Latency, Relay};
+use anyhow::{Context as _, Result};
+use kit::{Client, Lab, Visitors, fetch_page, pause};
+use rustbalance_lab::{ClientCheck, Latency, Relay};
 
 use super::c_tor::Daemons;
 use super::case::{Case, Program};
-use super::clients::{self, Settings};
+use super::clients;
 use super::deployment::{Deployment, LATENCY, Machine};
 use super::figures::{GUARDS_ADDED, SECONDS};
 use super::nodes::{Nodes, REMOVED_CLIENT};
@@ -40,75 +38,59 @@ pub(crate) type PeriodFigures = Vec<(String, Result<Values>)>;
 
 /// A trial under way.
 struct Trial<'a> {
-    /// The plan.
     plan: &'a Plan<'a>,
-    /// The network.
     lab: &'a Lab,
-    /// The machines of the nodes.
     machines: &'a [Machine],
-    /// The service.
     service: Box<dyn Deployment + 'a>,
     /// The far client of [`Case::Crash`].
     holder: Option<Client>,
     /// The client that [`Event::Remove`] removes.
     removed: Option<Client>,
     /// The requests of that client, from its removal on.
-    removed_load: Option<OpenLoop>,
-    /// The periods so far.
+    removed_load: Option<Visitors>,
     periods: Vec<Period>,
 }
 
 /// Returns the name and the figures of each period. The error of an event that failed comes last.
 pub(crate) fn run(lab: &Lab, plan: &Plan<'_>) -> Result<PeriodFigures> {
-    let logs = log_directory(plan)?;
+    let logs = plan.log_directory()?;
+    let logs = logs.as_deref();
     let machines = (0..plan.nodes()).map(|_| Machine::new(lab)).collect::<Result<Vec<_>>>()?;
-    let mut key = None;
-    let mut removed_key = None;
+    let (mut key, mut removed_key) = (String::new(), None);
     let service: Box<dyn Deployment> = if plan.program == Program::RustBalance {
-        let nodes = Nodes::start(lab, &machines, plan, logs.as_deref().unwrap_or(lab.dir()))?;
+        let nodes = Nodes::start(lab, &machines, plan, logs)?;
         if plan.case.variant().auth {
-            removed_key = Some(nodes.authorize(REMOVED_CLIENT)?);
-            key = Some(nodes.authorize("load")?);
+            let authorize = |name| clients::with_key(lab, name, &nodes.authorize(name)?);
+            (removed_key, key) = (Some(authorize(REMOVED_CLIENT)?), authorize("load")?);
         }
         Box::new(nodes)
     } else {
         Box::new(Daemons::start(lab, &machines, plan)?)
     };
-    let settings = Settings { logs: logs.as_deref() };
     let numbers = 0..if plan.is_smoke { 1 } else { CLIENT_PROCESSES };
     let (users, _links) = lab.for_many_users()?;
-    let clients = numbers.map(|number| settings.start(&users, &number.to_string(), key.as_deref()));
+    let clients = numbers.map(|number| clients::start(&users, &number.to_string(), logs, &key));
     let clients = clients.collect::<Result<Vec<_>>>()?;
     let removed =
-        removed_key.map(|key| settings.start(lab, REMOVED_CLIENT, Some(&key))).transpose()?;
+        removed_key.map(|key| clients::start(lab, REMOVED_CLIENT, logs, &key)).transpose()?;
     let far = (plan.case == Case::Crash).then(|| Machine::new(lab)).transpose()?;
-    let holder = far.as_ref().map(|far| settings.start(&far.lab, "far", None)).transpose()?;
+    let holder = far.as_ref().map(|far| clients::start(&far.lab, "far", logs, "")).transpose()?;
     for client in clients.iter().chain(&removed) {
         clients::refresh(client, service.onion())?;
     }
 
     let check = ClientCheck::start(lab, &clients)?;
-    let streams = Streams::default();
-    for (usage, client) in plan.streams().iter().zip(clients.iter().cycle()) {
-        streams.add(*usage, client, service.onion());
-    }
-    let load = OpenLoop::start(&clients, service.onion(), plan.options.rate.unwrap_or(RATE));
-    let mut trial = Trial {
-        plan,
-        lab,
-        machines: &machines,
-        service,
-        holder,
-        removed,
-        removed_load: None,
-        periods: Vec::new(),
-    };
+    let streams = Streams::start(plan.streams(), &clients, service.onion());
+    let load = Visitors::pages(&clients, service.onion(), plan.options.rate.unwrap_or(RATE));
+    let (machines, periods) = (&machines, Vec::new());
+    let mut trial =
+        Trial { plan, lab, machines, service, holder, removed, removed_load: None, periods };
     let failure = trial.take_steps().err();
     let traffic = Traffic {
         ended: Instant::now(),
-        clients: load.finish(),
+        clients: load.finish().0,
         streams: streams.finish(),
-        removed: trial.removed_load.map(OpenLoop::finish).unwrap_or_default(),
+        removed: trial.removed_load.map(Visitors::finish).unwrap_or_default().0,
     };
     traffic.count(&mut trial.periods);
     let mut end = traffic.ended;
@@ -128,7 +110,7 @@ impl Trial<'_> {
     /// Takes the plan's steps until one fails or the time is over.
     fn take_steps(&mut self) -> Result<()> {
         let begun = Instant::now();
-        self.periods.push(Period { event: NO_EVENT.to_owned(), begun, values: Values::new() });
+        self.periods.push(Period::new(NO_EVENT, begun));
         self.pause(WARM_UP);
         let mut before = self.counters()?;
         for step in self.plan.steps() {
@@ -141,13 +123,12 @@ impl Trial<'_> {
             let event = step.event.name();
             eprintln!("{:>6} s: {event}, node {}", begun.elapsed().as_secs(), step.node);
             let at = self.periods.len();
-            self.periods.push(Period { event, begun: Instant::now(), values: Values::new() });
+            self.periods.push(Period::new(&event, Instant::now()));
             self.periods[at].values = self.measure(step)?;
             self.pause(step.pause);
             let after = self.counters()?;
-            self.periods[at]
-                .values
-                .extend(after.iter().map(|(name, now)| (*name, now - before[name])));
+            let growth = after.iter().map(|(name, now)| (*name, now - before[name]));
+            self.periods[at].values.extend(growth);
             before = after;
         }
         Ok(())
@@ -160,7 +141,7 @@ impl Trial<'_> {
         let asking = self.holder.clone().map(ask);
         let mut values = Values::from([(SECONDS, self.apply(step)?.as_secs_f64())]);
         if let Some(asking) = asking {
-            values.extend(asking.join().map_err(|_| anyhow!("a client panicked"))??);
+            values.extend(asking.join().expect("no client panics")?);
         }
         Ok(values)
     }
@@ -170,7 +151,7 @@ impl Trial<'_> {
         match event {
             Event::Stall => {
                 self.machines[node].far.set(STALLED);
-                sleep(STALL);
+                pause(STALL);
                 self.machines[node].far.set(LATENCY);
                 Ok(STALL)
             }
@@ -178,8 +159,8 @@ impl Trial<'_> {
                 let client = self.removed.take().context("the service is public")?;
                 fetch_page(&client, self.service.onion()).context("before the removal")?;
                 let took = self.service.apply(event, node)?;
-                sleep(REMOVAL);
-                self.removed_load = Some(OpenLoop::start(&[client], self.service.onion(), 1));
+                pause(REMOVAL);
+                self.removed_load = Some(Visitors::pages(&[client], self.service.onion(), 1));
                 Ok(took)
             }
             _ => self.service.apply(event, node),
@@ -202,14 +183,6 @@ impl Trial<'_> {
 
     /// Lets the load run.
     fn pause(&self, time: Duration) {
-        sleep(if self.plan.is_smoke { SMOKE_PAUSE } else { time });
+        pause(if self.plan.is_smoke { SMOKE_PAUSE } else { time });
     }
-}
-
-/// Makes the trial's directory below that of `--logs`.
-pub(super) fn log_directory(plan: &Plan<'_>) -> Result<Option<PathBuf>> {
-    let Some(logs) = &plan.options.logs else { return Ok(None) };
-    let dir = logs.join(format!("{}-{:?}", plan.case, plan.program));
-    std::fs::create_dir_all(&dir).with_context(|| format!("cannot make {}", dir.display()))?;
-    Ok(Some(dir.canonicalize()?))
 }

@@ -8,7 +8,8 @@ use anyhow::Result;
 use super::subjects::Contender;
 use super::{NAME, ROWS, Row};
 use crate::plot::{self, Bar};
-use crate::sample::{Sample, Summary, paired_ratios, summary};
+use crate::report::{or_dash, section};
+use crate::sample::{Sample, Summary, median, median_of, of_case, paired_ratios, summary};
 
 /// The highest rate that has passed, in Mbit/s in life.
 pub(super) const RATE: &str = "mbit";
@@ -29,11 +30,11 @@ pub(crate) fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 4] {
     let beside = |row, peer| {
         let ratios =
             [Contender::Ours, Contender::Again].map(|ours| rate_ratios(samples, row, ours, peer));
-        Summary::of(&ratios.concat()).map(|ratios| ratios.median)
+        median_of(ratios.concat())
     };
-    let rates = summary(samples, NAME, &ROWS[0].case(), &[Contender::Ours.name()], RATE);
+    let rate = median(samples, (NAME, &ROWS[0].case()), &[Contender::Ours.name()], RATE);
     [
-        ("turbo.median", rates.map(|rates| rates.median)),
+        ("turbo.median", rate),
         (BESIDE_OTHER, beside(ROWS[0], Contender::Other)),
         (TWO_GUARDS, beside(ROWS[0], Contender::CTor)),
         (EIGHT_GUARDS, beside(ROWS[1], Contender::CTor)),
@@ -48,24 +49,18 @@ pub(crate) fn is_left_out(bound: &str, samples: &[Sample]) -> bool {
         _ => (ROWS[0], &[Contender::Ours][..]),
     };
     let case = row.case();
-    !contenders.iter().all(|contender| {
-        samples.iter().any(|sample| {
-            sample.suite == NAME && sample.case == case && sample.subject == contender.name()
-        })
-    })
+    let was_run = |name| of_case(samples, (NAME, &case)).any(|sample| sample.subject == name);
+    !contenders.iter().all(|contender| was_run(contender.name()))
 }
 
 /// Returns the table for the report's first page, and draws it into `dir`; empty without a run.
-///
-/// # Errors
-/// When the picture cannot be written.
 pub(crate) fn report(dir: &Path, samples: &[Sample]) -> Result<String> {
     let contenders = [Contender::Ours, Contender::Again, Contender::Other, Contender::CTor];
     let mut rows = String::new();
     let mut bars = Vec::new();
     for row in ROWS {
         for (series, contender) in contenders.into_iter().enumerate() {
-            let of = |figure| summary(samples, NAME, &row.case(), &[contender.name()], figure);
+            let of = |figure| summary(samples, (NAME, &row.case()), &[contender.name()], figure);
             let Some((measured, model)) = of(RATE).zip(of(MODEL)) else { continue };
             let is_modelled = of(IS_MACHINE_FULL).is_some_and(|is_full| is_full.median > 0.0);
             let Summary { median, least, most, count } = measured;
@@ -74,7 +69,7 @@ pub(crate) fn report(dir: &Path, samples: &[Sample]) -> Result<String> {
             } else {
                 format!("{median:.0} ({least:.0} to {most:.0})")
             };
-            let ratio = Summary::of(&rate_ratios(samples, row, Contender::Ours, contender));
+            let ratio = median_of(rate_ratios(samples, row, Contender::Ours, contender));
             let ratio = ratio.filter(|_| contender != Contender::Ours);
             let _ = writeln!(
                 rows,
@@ -83,7 +78,7 @@ pub(crate) fn report(dir: &Path, samples: &[Sample]) -> Result<String> {
                 contender.name(),
                 contender.cores(row),
                 model.median,
-                ratio.map_or("-".to_owned(), |ratio| format!("{:.2}", ratio.median)),
+                or_dash(ratio),
             );
             let label = format!("{}{}:", row.guards(), if is_modelled { ", modelled" } else { "" });
             bars.push(Bar { label, series, summary: if is_modelled { model } else { measured } });
@@ -93,20 +88,13 @@ pub(crate) fn report(dir: &Path, samples: &[Sample]) -> Result<String> {
         return Ok(String::new());
     }
     let names = contenders.map(|contender| contender.name().to_owned());
-    plot::bars(
-        &dir.join("turbo.svg"),
-        "The rate by the number of guards",
-        "Mbit/s",
-        &names,
-        &bars,
-    )?;
-    Ok(format!(
-        "\n## Turbo\n\nMbit/s, scaled back to the public network: the median of the draws, with \
-         the least and the most. The ratio is RustBalance's rate to the subject's, as the median \
-         of the draws in which the machine was full for neither.\n\n\
-         | guards | subject | cores | rate | model | ratio | draws |\n\
-         |---|---|---|---|---|---|---|\n{rows}\n![The rates as bars](turbo.svg)\n"
-    ))
+    let title = "The rate by the number of guards";
+    plot::bars(&dir.join("turbo.svg"), title, "Mbit/s", &names, &bars)?;
+    let text = "Turbo\n\nMbit/s, scaled back to the public network: the median of the draws, with \
+        the least and the most. The ratio is RustBalance's rate to the subject's, as the median \
+        of the draws in which the machine was full for neither.";
+    let head = "guards | subject | cores | rate | model | ratio | draws";
+    Ok(section(text, head, &rows) + "\n![The rates as bars](turbo.svg)\n")
 }
 
 /// Returns the ratio of two subjects' rates in each draw in which the machine was full for neither.

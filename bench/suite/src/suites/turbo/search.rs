@@ -4,23 +4,26 @@
 //! a rate passes or down while it fails. Each visitor has a circuit of its own, and leaves when its
 //! time is over.
 
-use std::io::{Read as _, Write as _};
+use std::io::Read as _;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use kit::{fresh_user, pause};
 use rustbalance_lab::ClientCheck;
-use rustbalance_lab::client::{fresh_user, sha256};
+use rustbalance_lab::client::sha256;
 
 use super::SCALE;
 use super::draw::RelayLimits;
 use super::figures::{IS_MACHINE_FULL, MODEL, RATE};
-use crate::bench::{Level, cost_of};
-use crate::cost::FULL_PERCENT;
+use crate::bench::Level;
+use crate::cost::{FULL_PERCENT, cost_of};
 use crate::sample::{STUCK, Values};
-use crate::site::{SMOKE_PATIENCE, Site, WEB};
+use crate::site::{SMOKE_PATIENCE, Site};
 use crate::subject::Subject;
+use crate::threads::sleep_until;
+use crate::web;
 
 /// What each visitor fetches.
 const FILE_BYTES: usize = 300_000;
@@ -74,7 +77,7 @@ impl Search<'_> {
         ensure!(self.level != Level::Smoke || highest.is_some(), "the visitors were not served");
         let span = begun..Instant::now();
         // The control needs longer to find a stuck process than a visitor waits.
-        std::thread::sleep(self.level.pick(Duration::ZERO, PATIENCE, PATIENCE));
+        pause(self.level.pick(Duration::ZERO, PATIENCE, PATIENCE));
         let above = highest.map_or(0, |step| step + 1);
         let last = outcomes.iter().filter(|(step, _)| *step <= above).max_by_key(|(step, _)| *step);
         let (_, last) = last.expect("the search has tried the highest step, or the one above");
@@ -101,14 +104,15 @@ impl Search<'_> {
             first..first + ((rate * seconds * 0.75) as usize).max(self.level.pick(1, 10, 30));
         let patience = self.level.pick(SMOKE_PATIENCE, PATIENCE, PATIENCE);
         let late_max = counted.len() / 10;
-        let body = self.site.body(FILE_BYTES)?;
+        let body = self.site.web.body(FILE_BYTES)?;
         let [served, late] = [0, 0].map(AtomicUsize::new);
         let [is_over, is_damaged] = [false, false].map(AtomicBool::new);
         let is_decided =
             || late.load(Relaxed) > late_max || served.load(Relaxed) >= counted.len() - late_max;
         let visit = |number: usize, due: Instant| {
-            let file = self.fetch(number, &body.0, due + patience, &is_over);
-            is_damaged.fetch_or(file.as_ref().is_some_and(|file| sha256(file) != body.1), Relaxed);
+            let file = self.fetch(number, &body.path, due + patience, &is_over);
+            let hash = file.as_deref().map(sha256);
+            is_damaged.fetch_or(hash.is_some_and(|hash| hash != body.sha256), Relaxed);
             if counted.contains(&number) && !is_over.load(Relaxed) {
                 (if file.is_some() { &served } else { &late }).fetch_add(1, Relaxed);
             }
@@ -118,7 +122,7 @@ impl Search<'_> {
                 let started = Instant::now();
                 for number in (0..).take_while(|_| !is_decided()) {
                     let due = started + Duration::from_secs_f64(number as f64 / rate);
-                    std::thread::sleep(due.saturating_duration_since(Instant::now()));
+                    sleep_until(due);
                     scope.spawn(move || visit(number, due));
                 }
                 Ok(())
@@ -127,10 +131,9 @@ impl Search<'_> {
             measured.map(|((), cost)| cost)
         })?;
         ensure!(!is_damaged.into_inner(), "a file arrived damaged");
-        let cpus = std::thread::available_parallelism()?.get() as f64;
         let outcome = RateOutcome {
             has_passed: late.load(Relaxed) <= late_max,
-            machine_percent: 100.0 * cost.machine_seconds / cost.seconds / cpus,
+            machine_percent: cost.machine_percent,
             subject_percent: 100.0 * cost.cpu_seconds / cost.seconds,
         };
         // The counts end with the decision, so they do not say how many visitors a rate serves.
@@ -142,7 +145,7 @@ impl Search<'_> {
         );
         if !outcome.has_passed {
             // The relays still send the cells that they have queued for visitors who have left.
-            std::thread::sleep(PATIENCE / 3);
+            pause(PATIENCE / 3);
         }
         Ok(outcome)
     }
@@ -158,8 +161,7 @@ impl Search<'_> {
         let left =
             || deadline.checked_duration_since(Instant::now()).filter(|_| !is_over.load(Relaxed));
         let client = self.site.client(number).clone().with_timeout(left()?);
-        let mut stream = client.stream(&self.subject.onion, WEB, &fresh_user()).ok()?;
-        stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).ok()?;
+        let mut stream = web::request(&client, &self.subject.onion, &fresh_user(), path).ok()?;
         let mut answer = Vec::new();
         let mut piece = vec![0; 64 * 1024];
         loop {

@@ -2,15 +2,15 @@
 
 use std::path::Path;
 
-use anyhow::{Context as _, Result};
-use rustbalance_lab::free_port;
+use anyhow::Result;
 use rustbalance_lab::limited::LimitedNetwork;
 use rustbalance_lab::quota::Quotas;
 
 use super::draw::{Draw, RelayLimits, RelayUse};
 use super::{ROWS, Row};
+use crate::ours;
 use crate::site::{Site, WEB};
-use crate::subject::{self, OTHER, Subject};
+use crate::subject::{OTHER, Subject};
 
 /// A subject of a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -80,8 +80,8 @@ impl Contender {
     ) -> Result<RunningContender> {
         let assignments = draw.assignments(self.usage(row));
         let subject = if self == Contender::CTor {
-            let front = format!("127.0.0.1:{}", free_port()?);
-            let [(_, nginx), _] = site.targets();
+            let front = kit::free_address().to_string();
+            let nginx = site.web.nginx.address;
             let haproxy = site.lab.haproxy(&format!(
                 "defaults\n mode tcp\n timeout connect 5s\n timeout client 1m\n timeout server 1m\n\
                  listen site\n bind {front}\n server nginx {nginx}\n"
@@ -89,24 +89,18 @@ impl Contender {
             let (balance, daemons) = network.onionbalance(&assignments, (WEB, &front))?;
             let others = [haproxy.pid, balance.pid, balance.tor.pid()];
             let roots = daemons.iter().map(|daemon| daemon.pid).chain(others).collect();
-            Subject::of_processes(self.name().to_owned(), balance.hostname, roots)
+            Subject::of_peer(self.name().to_owned(), balance.hostname, roots)
         } else {
-            let (binary, keys) = if self == Contender::Other {
-                (other.context("there is no other binary")?, "")
-            } else {
-                (&*site.rustbalance, row.keys)
+            let config = site.config().instances(row.instances).with("turbo.pin = false");
+            let config = match other.filter(|_| self == Contender::Other) {
+                Some(other) => config.binary(other),
+                None => config.with(format!("[turbo]\n{}", row.keys)),
             };
-            let tables = format!(
-                "{}[turbo]\ninstances = {}\npin = false\n{keys}\n{}",
-                subject::service(site),
-                row.instances,
-                site.lab.arti_toml()
-            );
-            Subject::with_state(self.name(), site, binary, &tables, |state_dir| {
-                let mut stacks = assignments.iter().enumerate();
-                stacks
-                    .try_for_each(|(stack, relays)| relays.write_state(&site.lab, state_dir, stack))
-            })?
+            let place = ours::place(&site.lab);
+            for (stack, relays) in assignments.iter().enumerate() {
+                relays.write_state(&site.lab, &place.path("state"), stack)?;
+            }
+            Subject::of(self.name(), vec![ours::start(&config, &site.lab, &place)?])
         };
         site.wait_until_served(&subject.onion)?;
         let roots = &subject.tree.roots;

@@ -2,16 +2,13 @@
 
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
-use std::process::Stdio;
 
 use anyhow::Result;
-use nix::sys::signal::Signal;
-use rustbalance_lab::{Lab, require, wait_until};
+use kit::{Lab, Signal};
 
-use super::super::deployment::{WAIT_SECONDS_MAX, signal, wait_for_end};
+use crate::processes::{signal, start_server, wait, wait_for_end};
+use crate::recipe::{self, BACKENDS};
 
-/// The manual's two web servers, and the one that joins when the site scales.
-pub(crate) const BACKENDS: [&str; 3] = ["127.0.0.1:8080", "127.0.0.1:8081", "127.0.0.1:8082"];
 /// The requests that one application server works on at a time.
 const WORKERS: &str = "8";
 const ASSET_BYTES: usize = 2_000;
@@ -42,17 +39,16 @@ pub(crate) struct WebSite<'a> {
 }
 
 impl<'a> WebSite<'a> {
-    /// Starts all servers. `sizing` is the top of nginx's configuration.
-    pub(crate) fn start(lab: &'a Lab, sizing: &str) -> Result<WebSite<'a>> {
-        require(&["nginx", "gunicorn"])?;
+    /// Starts all servers.
+    pub(crate) fn start(lab: &'a Lab) -> Result<WebSite<'a>> {
+        rustbalance_lab::require(&["gunicorn"])?;
         let dir = lab.dir().join("site");
         std::fs::create_dir_all(dir.join("static"))?;
         std::fs::write(dir.join("static/asset"), vec![b'a'; ASSET_BYTES])?;
         std::fs::write(dir.join("static/download"), vec![b'd'; DOWNLOAD_BYTES])?;
         std::fs::write(dir.join("application.py"), include_str!("application.py"))?;
+        recipe::start_nginx(lab, &dir, "", &String::from_iter((0..BACKENDS.len()).map(server)))?;
         let mut site = WebSite { lab, dir, applications: Vec::new() };
-        std::fs::write(site.dir.join("nginx.conf"), Self::nginx_configuration(sizing))?;
-        site.spawn("nginx", &["-p", ".", "-c", "nginx.conf", "-e", "stderr"])?;
         site.spawn("python3", &["application.py", "ws"])?;
         site.set_mode(BACKENDS.len(), Mode::USUAL)?;
         site.start_applications()?;
@@ -84,37 +80,28 @@ impl<'a> WebSite<'a> {
             let arguments = [&bind, &mode, "--preload", "--workers", WORKERS, "application:page"];
             self.applications.push(self.spawn("gunicorn", &arguments)?);
         }
-        self.wait_for_applications()
-    }
-
-    fn wait_for_applications(&self) -> Result<()> {
-        (0..BACKENDS.len()).try_for_each(|number| {
-            let connect = || UnixStream::connect(self.dir.join(format!("app-{number}"))).ok();
-            wait_until("gunicorn listens", WAIT_SECONDS_MAX, connect).map(drop)
-        })
+        let listens = |number| UnixStream::connect(self.dir.join(format!("app-{number}"))).is_ok();
+        (0..BACKENDS.len()).try_for_each(|number| wait("gunicorn listens", || listens(number)))
     }
 
     fn spawn(&self, program: &str, arguments: &[&str]) -> Result<u32> {
-        let log = std::fs::File::options().create(true).append(true).open(self.dir.join("log"))?;
         let mut command = self.lab.command(program);
-        command.args(arguments).current_dir(&self.dir).stdin(Stdio::null());
-        let pid = command.stdout(log.try_clone()?).stderr(log).spawn()?.id();
-        self.lab.keep(pid).map(|()| pid)
-    }
-
-    fn nginx_configuration(sizing: &str) -> String {
-        let server = |(number, address)| {
-            format!(
-                "server {{ listen {address}; location /static/ {{ root .; }}\n\
-                 location / {{ proxy_pass http://unix:app-{number}; }}\n\
-                 location /socket {{ proxy_pass http://unix:ws; proxy_http_version 1.1;\n\
-                 proxy_set_header Upgrade $http_upgrade; proxy_set_header Connection upgrade;\n\
-                 proxy_read_timeout 1h; }} }}\n"
-            )
-        };
-        let servers: String = BACKENDS.iter().enumerate().map(server).collect();
-        format!(
-            "{sizing}daemon off; user root; pid nginx.pid;\nhttp {{ access_log off;\n{servers}}}"
+        start_server(
+            self.lab,
+            command.args(arguments).current_dir(&self.dir),
+            &self.dir.join("log"),
         )
     }
+}
+
+/// Returns nginx's configuration for one of the [`BACKENDS`].
+fn server(number: usize) -> String {
+    format!(
+        "server {{ listen {}; location /static/ {{ root .; }}\n\
+         location / {{ proxy_pass http://unix:app-{number}; }}\n\
+         location /socket {{ proxy_pass http://unix:ws; proxy_http_version 1.1;\n\
+         proxy_set_header Upgrade $http_upgrade; proxy_set_header Connection upgrade;\n\
+         proxy_read_timeout 1h; }} }}\n",
+        BACKENDS[number]
+    )
 }

@@ -1,28 +1,30 @@
 //! The visitors of one subject: browsers at a fixed rate, and one greedy circuit.
 
-use std::fs::File;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use nix::sched::{CloneFlags, setns};
-use rustbalance_lab::client::{Stream, fresh_user};
-use rustbalance_lab::{Client, ClientCheck, Far, Lab, free_port, wait_until};
-use rustbalance_load::{Browser, Failure, Load, Observer, Plan, Sample, limits, run_browsers};
+use kit::{Client, Lab, fresh_user};
+use rustbalance_lab::client::Stream;
+use rustbalance_lab::{ClientCheck, Far};
+use rustbalance_load::{Browser, Failure, Plan};
 
-use super::super::clients::Settings;
-use super::super::deployment::WAIT_SECONDS_MAX;
+use super::super::clients;
+use super::super::tally::PATIENCE;
+use crate::browsers;
+use crate::processes::wait;
+use crate::site::WEB;
+use crate::threads::side_by_side;
 
 const ASSETS: usize = 20;
 const PAGES: u32 = 2;
-/// A visitor without a whole page after this time is lost.
-const PATIENCE: Duration = Duration::from_secs(30);
 /// The greedy circuit asks for the product of these two numbers of streams.
 const GREEDY_THREADS: usize = 50;
 const GREEDY_STREAMS_EACH: usize = 20;
 
 /// The C tor client of one subject's visitors.
-pub(crate) struct Visitors {
+pub(crate) struct Browsers {
     client: Client,
     /// Its SOCKS port, in its own network namespace.
     socks: SocketAddr,
@@ -43,35 +45,17 @@ pub(crate) struct PageLoad {
     pub outcome: Result<Duration, Failure>,
 }
 
-/// Collects the pages of a load that began at `start`.
-struct PageLog {
-    start: Instant,
-    pages: Vec<PageLoad>,
-}
-
-impl Observer for PageLog {
-    fn sample(&mut self, sample: &Sample) {
-        let outcome = sample.outcome.map(|()| sample.ended.saturating_sub(sample.intended));
-        self.pages.push(PageLoad { begun: self.start + sample.intended, outcome });
-    }
-}
-
-impl Visitors {
+impl Browsers {
     /// Starts the client, and waits until it is served.
-    pub(crate) fn start(
-        lab: &Lab,
-        settings: &Settings<'_>,
-        name: &str,
-        onion: String,
-    ) -> Result<Visitors> {
-        let socks = SocketAddr::from(([127, 0, 0, 1], free_port()?));
+    pub(crate) fn start(lab: &Lab, name: &str, logs: Option<&Path>, onion: String) -> Result<Self> {
+        let socks = kit::free_address();
         let (lab, links) = lab.for_many_users()?;
-        let client = settings.start_with(&lab, name, None, &format!("SocksPort {socks}\n"))?;
-        wait_until("the first page", WAIT_SECONDS_MAX, || {
-            client.fetch_fresh(&onion, 80, "/").ok().filter(|page| page.status == 200)
+        let client = clients::start(&lab, name, logs, &format!("SocksPort {socks}"))?;
+        wait("the first page", || {
+            client.fetch_fresh(&onion, WEB, "/").ok().filter(|page| page.status == 200)
         })?;
         let check = ClientCheck::start(&lab, std::slice::from_ref(&client))?;
-        Ok(Visitors { client, socks, onion, check, _lab: lab, _links: links })
+        Ok(Browsers { client, socks, onion, check, _lab: lab, _links: links })
     }
 
     /// Sends `rate` new visitors a second for `duration`, each of whom reads a page for `pause`.
@@ -82,18 +66,8 @@ impl Visitors {
         pause: Duration,
         duration: Duration,
     ) -> Result<Vec<PageLoad>> {
-        setns(
-            File::open(format!("/proc/{}/ns/net", self.client.pid()))?,
-            CloneFlags::CLONE_NEWNET,
-        )?;
-        let plan = Plan {
-            clients: limits::CLIENTS_MAX,
-            requests: limits::REQUESTS_MAX,
-            load: Load::Open { rate: rate.into() },
-            duration,
-            timeout: PATIENCE,
-            ..Plan::new(vec![self.socks], format!("http://{}/", self.onion).parse()?)
-        };
+        let plan = browsers::plan(&[self.socks], &format!("http://{}/", self.onion), rate.into())?;
+        let plan = Plan { duration, timeout: PATIENCE, ..plan };
         let browser = Browser {
             assets: vec!["/static/asset".parse()?; ASSETS],
             pages: PAGES,
@@ -101,25 +75,23 @@ impl Visitors {
             websocket: Some("/socket".parse()?),
             download: Some("/static/download".parse()?),
         };
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let mut log = PageLog { start: Instant::now(), pages: Vec::new() };
-        runtime.block_on(run_browsers(plan, browser, &mut log, std::future::pending()))?;
-        Ok(log.pages)
+        let (start, mut pages) = (Instant::now(), Vec::new());
+        browsers::send(&self.client, plan, Some(browser), std::future::pending(), |sample| {
+            let outcome = sample.outcome.map(|()| sample.ended.saturating_sub(sample.intended));
+            pages.push(PageLoad { begun: start + sample.intended, outcome });
+        })?;
+        Ok(pages)
     }
 
     /// Asks for a thousand silent streams on one circuit, and returns those that have opened.
     pub(crate) fn open_greedy_circuit(&self) -> Result<Vec<Stream>> {
         let user = fresh_user();
-        let asset = || self.client.fetch(&self.onion, 80, "/static/asset", &user).ok();
-        wait_until("the greedy circuit", WAIT_SECONDS_MAX, asset)?;
-        let open = || {
-            let attempts =
-                (0..GREEDY_STREAMS_EACH).map(|_| self.client.stream(&self.onion, 80, &user));
-            Vec::from_iter(attempts.flatten())
-        };
-        Ok(std::thread::scope(|scope| {
-            let threads = Vec::from_iter((0..GREEDY_THREADS).map(|_| scope.spawn(open)));
-            threads.into_iter().flat_map(|thread| thread.join().expect("no panic")).collect()
-        }))
+        let asset = || self.client.fetch(&self.onion, WEB, "/static/asset", &user).ok();
+        wait("the greedy circuit", asset)?;
+        let open = |_| self.client.stream(&self.onion, WEB, &user);
+        let streams = side_by_side(0..GREEDY_THREADS, |_| {
+            Vec::from_iter((0..GREEDY_STREAMS_EACH).flat_map(open))
+        });
+        Ok(streams.into_iter().flatten().collect())
     }
 }
