@@ -2,12 +2,14 @@
 //! The project takes the last commit from a git URL, and has no lock file, so it needs the
 //! registry.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 
-use rustbalance_lab::{Lab, LabOptions, Size, repository, wait_until};
+use kit::{Place, eventually, repository};
 use support::client_hello;
 use support::embedded::{EmbeddedNode, KeptKey};
+
+use crate::common::{full, new_client, own_lab, run};
 
 const MANIFEST: &str = r#"
 [package]
@@ -38,45 +40,36 @@ const NEIGHBOURS: &str = r#"
 
 /// Returns the example as it stands, and the example with [`NEIGHBOURS`].
 fn build() -> [PathBuf; 2] {
-    let project = tempfile::tempdir().expect("a temporary directory can be made");
-    let write = |name: &str, text: &str| {
-        std::fs::write(project.path().join(name), text).expect("there is room");
-    };
-    std::fs::create_dir_all(project.path().join("src/bin")).expect("there is room");
+    let project = Place::new();
     let url = format!("file://{}", repository().display());
-    write(
-        "Cargo.toml",
-        &format!("{MANIFEST}rustbalance = {{ git = {url:?}, features = ['axum'] }}"),
-    );
+    let ours = format!("rustbalance = {{ git = {url:?}, features = ['axum'] }}");
+    project.write("Cargo.toml", [MANIFEST, &ours].concat());
     let example = include_str!("../../examples/embed_cluster.rs");
     assert!(example.contains(MAIN));
-    write("src/main.rs", example);
-    write("src/bin/neighbours.rs", &example.replace(MAIN, &format!("{MAIN}{NEIGHBOURS}")));
-    let target = Path::new(env!("CARGO_TARGET_TMPDIR")).join("outside");
+    project.write("src/main.rs", example);
+    project.write("src/bin/neighbours.rs", example.replace(MAIN, &format!("{MAIN}{NEIGHBOURS}")));
+    let target = kit::scratch().join("outside");
     let mut cargo = Command::new(env!("CARGO"));
-    let built = cargo.args(["build", "--target-dir"]).arg(&target).current_dir(&project).output();
-    let built = built.expect("cargo runs");
-    let log = String::from_utf8_lossy(&built.stderr);
-    assert!(built.status.success() && !log.contains("warning"), "{log}");
+    let log = run(cargo.args(["build", "--target-dir"]).arg(&target).current_dir(project.path("")));
+    kit::assert_lacks(&log, &["warning"]);
     ["outside", "neighbours"].map(|name| target.join("debug").join(name))
 }
 
 #[test]
 fn a_new_project_builds_without_a_warning_greets_guards_as_the_binary_does_and_serves() {
     let programs = build();
-    let lab =
-        Lab::start(LabOptions { size: Size::Full, ..LabOptions::default() }).expect("a lab starts");
-    let client = lab.client("outside").expect("a client starts");
+    let lab = own_lab(full());
+    let client = new_client(&lab, "outside");
     for program in programs {
         let key = KeptKey::generate();
         let start = |arti: &str| EmbeddedNode::start(&program, "a", arti, Some(&key));
         assert_eq!(client_hello::record(start), client_hello::of_the_binary());
-        let mut node = start(&lab.arti_toml());
+        let node = start(&lab.arti_toml());
         node.command("found");
         node.last("event main: up");
-        let onion = key.master().onion_address().to_string();
-        let page = wait_until("a page", 120, || client.fetch_fresh(&onion, 80, "/").ok());
-        assert_eq!(page.expect("the node serves").body, b"Hello\n");
+        let onion = key.onion();
+        let page = eventually("a page", 120, || client.fetch_fresh(&onion, 80, "/").ok());
+        assert_eq!(page.body, b"Hello\n");
         node.stop();
     }
 }

@@ -2,39 +2,59 @@
 //! again, a clock that is set while the service runs, a disk that fills up. After each, the service
 //! recovers without a restart.
 
-use std::path::Path;
-use std::time::Duration;
+use kit::{
+    Client, Config, Json as _, Lab, LabOptions, Place, Process, Signal, SmallDisk, Value, Visitors,
+    clock, json, pause,
+};
+use support::recovery::{degraded_for, served_again, whole_again};
 
-use nix::sys::signal::Signal;
-use rustbalance_lab::{Client, Lab, LabOptions, Size, wait_until};
-use rustbalance_types::clock;
-use serde_json::Value;
-use support::disk::SmallDisk;
-use support::recovery::{Fetched, degraded_for, served_again, whole_again};
-use support::rough::last_for;
-use support::service::{Service, Spec, state_dir};
+use crate::common::{arti_state, forget, launch_again, new_client, secs, small_lab, stop};
 
-/// A lab and a client of this test's own.
-fn lab(name: &str) -> (Lab, Client) {
-    let lab = Lab::shared(Size::Small).expect("a lab can be had");
-    let client = lab.client(name).expect("a client starts");
+const DEBUG: &str = "log.level = 'warn,rustbalance=debug'";
+
+/// The wall clock of a process, which can be set while that runs.
+struct WallClock(Place);
+
+impl WallClock {
+    fn new() -> WallClock {
+        let clock = WallClock(Place::new());
+        clock.set("+0");
+        clock
+    }
+
+    /// Returns a configuration whose process has this clock.
+    fn config(&self) -> Config {
+        Config::new()
+            .env("LD_PRELOAD", "/usr/$LIB/faketime/libfaketime.so.1")
+            .env("FAKETIME_TIMESTAMP_FILE", self.0.name("clock"))
+            .env("FAKETIME_CACHE_DURATION", 1)
+            .env("FAKETIME_DONT_FAKE_MONOTONIC", 1)
+            .env("FAKETIME_DISABLE_SHM", 1)
+    }
+
+    /// Writes what libfaketime reads, at once.
+    fn set(&self, offset: &str) {
+        let renamed = std::fs::rename(self.0.write("new", offset), self.0.path("clock"));
+        renamed.expect("both names are in one directory");
+    }
+}
+
+fn lab() -> (Lab, Client) {
+    let lab = small_lab();
+    let client = new_client(&lab, "faults");
     (lab, client)
 }
 
 #[test]
 fn a_process_that_stood_still_serves_again() {
-    let (lab, client) = lab("stopped");
-    let service = Service::start(&lab, &Spec::default());
+    let (lab, client) = lab();
+    let service = Config::new().start(&lab);
     service.signal(Signal::SIGSTOP);
-    let stopped = clock::now();
-    // Clients get no answer meanwhile.
-    while clock::since(stopped) < Duration::from_secs(90) {
-        let impatient = client.clone().with_timeout(Duration::from_secs(10));
-        assert!(impatient.fetch_fresh(&service.onion, 80, "/").is_err(), "it stands still");
-    }
+    let visitors = Visitors::fetching(&client.clone().with_timeout(secs(10)), &service.onion);
+    pause(secs(90));
+    assert!(visitors.finish().times().is_empty(), "it stands still");
     service.signal(Signal::SIGCONT);
-    let took = served_again(&client, &service, 120);
-    println!("after 90 s of SIGSTOP: served again within {:.1} s", took.as_secs_f32());
+    println!("after 90 s of SIGSTOP: served within {:.1?}", served_again(&client, &service, 120));
     whole_again(&service);
 }
 
@@ -42,59 +62,41 @@ fn a_process_that_stood_still_serves_again() {
 fn a_core_that_dies_again_and_again_is_started_again_and_again() {
     // The wait before each restart is longer than the last one: some five minutes in all.
     const DEATHS: usize = 8;
-    let (lab, client) = lab("dying");
-    let service = Service::start(
-        &lab,
-        &Spec { fault: Some("core-dying:1:20".to_owned()), ..Spec::default() },
-    );
+    let (lab, client) = lab();
+    let service = Config::new().fault("core-dying:1:20").start(&lab);
     let (mut fetched, mut failed) = (0_u32, 0_u32);
-    wait_until("the last death", 600, || {
+    service.wait_until("the last death", 600, || {
         fetched += 1;
         failed += u32::from(client.fetch_fresh(&service.onion, 80, "/").is_err());
-        (service.log().matches("the core died").count() >= DEATHS).then_some(())
-    })
-    .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
+        service.logged("the core died") >= DEATHS
+    });
     let took = served_again(&client, &service, 150);
-    println!(
-        "{DEATHS} deaths of a core: {failed} of {fetched} requests lost; after the last one \
-         served again within {:.1} s",
-        took.as_secs_f32()
-    );
+    println!("{DEATHS} deaths: {failed} of {fetched} lost; served again within {took:.1?}");
     assert!(failed * 2 < fetched, "{failed} of {fetched} failed\n{}", service.log());
     whole_again(&service);
 }
 
 #[test]
 fn a_clock_that_jumps_both_ways_is_survived_without_a_restart() {
-    let (lab, client) = lab("clock");
-    let files = tempfile::tempdir().expect("a temporary directory can be made");
-    let clock = files.path().join("clock");
-    set_clock(&clock, "+0");
-    let environment = clock_from(&clock);
-    let log = "[log]\nlevel = \"warn,rustbalance=debug\"".to_owned();
-    let spec = Spec { turbo_lines: log, ..Spec::default() };
-    let service = Service::start_with_environment(&lab, &spec, &environment);
-    client.fetch_fresh(&service.onion, 80, "/").expect("it serves");
-    for (jump, word) in [("+2h", "fast"), ("-2h", "slow"), ("+10m", "fast")] {
-        let patience = Duration::from_secs(30);
-        let ((), fetched) = Fetched::during_with(&client, &service.onion, patience, || {
-            set_clock(&clock, jump);
-            match word {
-                // The consensus has expired by this clock, and not by the guard's.
-                "fast" => degraded_for(&service, word, 60),
-                _ => warned_and_ready(&service, word),
-            }
-            let (_never, wait) = std::sync::mpsc::sync_channel::<()>(1);
-            let _ = wait.recv_timeout(patience);
-        });
-        set_clock(&clock, "+0");
-        println!(
-            "clock set to {jump}: {} of {} requests lost; ready again {:?} after it was set back",
-            fetched.failed.len(),
-            fetched.count,
-            whole_again(&service)
-        );
-        assert!(fetched.failed.len() * 4 < fetched.count, "{fetched:?}\n{}", service.log());
+    let (lab, client) = lab();
+    let wall = WallClock::new();
+    let service = wall.config().with(DEBUG).start(&lab);
+    service.serves(&client);
+    for (jump, is_fast) in [("+2h", true), ("-2h", false), ("+10m", true)] {
+        let visitors = Visitors::fetching(&client.clone().with_timeout(secs(30)), &service.onion);
+        wall.set(jump);
+        if is_fast {
+            // The consensus has expired by this clock, and not by the guard's.
+            degraded_for(&service, "fast", 60);
+        } else {
+            service.wait_for_log("s slow; set it", 60);
+            assert_eq!(service.main()["state"], "ready", "{}", service.report());
+        }
+        pause(secs(30));
+        let visits = visitors.finish();
+        wall.set("+0");
+        println!("{jump}: ready {:?} after the correction; {visits}", whole_again(&service));
+        assert!(visits.lost() * 4 < visits.len(), "{}", service.log());
         served_again(&client, &service, 60);
     }
 }
@@ -106,95 +108,54 @@ fn a_wrong_clock_changes_no_guard_or_vanguard_and_its_correction_takes_under_a_m
     const WRONG_SECONDS: u64 = 20;
     // No newer consensus comes to the rescue in an hourly lab.
     let lab = Lab::shared_or(LabOptions::hourly()).expect("a lab can be had");
-    let client = lab.client("wrong-clock").expect("a client starts");
-    let files = tempfile::tempdir().expect("a temporary directory can be made");
-    let file = files.path().join("clock");
-    set_clock(&file, "+0");
-    let environment = clock_from(&file);
-    let spec = Spec { top_lines: "drain_s = 2".to_owned(), ..Spec::default() };
-    let mut service = Service::start_with_environment(&lab, &spec, &environment);
+    let client = new_client(&lab, "wrong-clock");
+    let wall = WallClock::new();
+    let mut service = wall.config().with("drain_s = 2").start(&lab);
     served_again(&client, &service, 60);
-    let before = stop_and_read_relays(&mut service);
-    assert_eq!(before[0].as_array().map(Vec::len), Some(2), "{before:#}");
+    let before = stop_and_read_relays(&service);
+    assert_eq!(before[0].list().len(), 2, "{before:#}");
     for error in ["-3d", "+60h", "+400d", "-400d", "+5h"] {
-        set_clock(&file, error);
-        service = Service::launch(&lab, &spec, service.take_dir(), &environment);
+        wall.set(error);
+        launch_again(&lab, &mut service);
         for moment in ["at the start", "while it runs"] {
-            set_clock(&file, error);
-            last_for(WRONG_SECONDS);
-            set_clock(&file, "+0");
-            let corrected = clock::now();
+            wall.set(error);
+            let corrected = pause(secs(WRONG_SECONDS));
+            wall.set("+0");
             service.wait_until_ready();
-            wait_until("a true status", 60, || {
-                let status = service.try_status()?;
-                let is_right = status["clock_skew_ms"].as_i64()?.abs() < 10_000;
-                (is_right && status["services"][0]["state"] == "ready").then_some(())
-            })
-            .unwrap_or_else(|problem| panic!("{error} {moment}: {problem}\n{}", service.log()));
-            client.control().and_then(|mut tor| tor.new_identity()).expect("the client answers");
+            service.wait_for(&format!("{error} {moment}: a true status"), 60, |status| {
+                let is_right = status["clock_skew_ms"].as_i64().is_some_and(|ms| ms.abs() < 10_000);
+                is_right && status["services"][0]["state"] == "ready"
+            });
+            forget(&client);
             served_again(&client, &service, 60);
             let took = clock::since(corrected);
             println!("{error} {moment}: served {took:.1?} after the correction");
             assert!(took.as_secs() < 60, "{error} {moment}\n{}", service.log());
         }
-        assert_eq!(stop_and_read_relays(&mut service), before, "{error}\n{}", service.log());
+        assert_eq!(stop_and_read_relays(&service), before, "{error}\n{}", service.log());
     }
 }
 
 /// Stops the service. Returns its confirmed guards, its sample with the dates, and its vanguards.
-fn stop_and_read_relays(service: &mut Service) -> Value {
-    service.signal(Signal::SIGTERM);
-    assert!(service.wait(30).success(), "{}", service.log());
-    let read = |name: &str| -> Value {
-        let text = std::fs::read(state_dir(service).join("arti/state/state").join(name));
-        serde_json::from_slice(&text.expect("arti writes it")).expect("it is JSON")
-    };
+fn stop_and_read_relays(service: &Process) -> Value {
+    stop(service, 30);
+    let read = |name| arti_state(service, name).expect("arti writes the file");
     let guards = &read("guards.json")["default"];
-    let sample = guards["guards"].as_array().expect("a list").iter();
+    let sample = guards["guards"].list().iter();
     let dates = sample.map(|guard| [&guard["id"], &guard["added_at"], &guard["confirmed_at"]]);
-    serde_json::json!([guards["confirmed"], Vec::from_iter(dates), read("vanguards.json")])
-}
-
-/// Returns the environment in which a process has the wall clock that [`set_clock`] sets.
-fn clock_from(file: &Path) -> [(&str, &str); 5] {
-    [
-        ("LD_PRELOAD", "/usr/$LIB/faketime/libfaketime.so.1"),
-        ("FAKETIME_TIMESTAMP_FILE", file.to_str().expect("the path is text")),
-        ("FAKETIME_CACHE_DURATION", "1"),
-        ("FAKETIME_DONT_FAKE_MONOTONIC", "1"),
-        ("FAKETIME_DISABLE_SHM", "1"),
-    ]
-}
-
-/// Wait for the warning of a slow clock, which stops nothing.
-fn warned_and_ready(service: &Service, word: &str) {
-    service.wait_for_log(&format!("s {word}; set it"), 60);
-    let main = service.service_status();
-    assert_eq!(main["state"], "ready", "{main:#}");
-}
-
-/// Write what libfaketime reads, at once.
-fn set_clock(file: &Path, offset: &str) {
-    let new = file.with_extension("new");
-    std::fs::write(&new, offset).expect("the directory is writable");
-    std::fs::rename(&new, file).expect("they are in one directory");
+    json!([guards["confirmed"], Vec::from_iter(dates), read("vanguards.json")])
 }
 
 #[test]
 fn a_full_disk_stops_publishing_and_nothing_else() {
-    let (lab, client) = lab("disk");
+    let (lab, client) = lab();
     let disk = SmallDisk::mount(48);
-    let dir = tempfile::tempdir_in(disk.path()).expect("there is room");
-    let fault = [("RUSTBALANCE_FAULT", "core-died:1:20")];
-    let service = Service::start_in_with_environment(&lab, &Spec::default(), dir, &fault);
+    let service = Config::new().fault("core-died:1:20").start_in(&lab, &Place::below(disk.path()));
     let filling = disk.fill();
     // A core dies and comes back with new points, which cannot be published: no counter is used
     // that is not on disk.
     degraded_for(&service, "revision counters", 90);
-    let mut failed = 0;
-    for _ in 0..10 {
-        failed += u32::from(client.fetch_fresh(&service.onion, 80, "/").is_err());
-    }
+    let failed = (0..10).filter(|_| client.fetch_fresh(&service.onion, 80, "/").is_err()).count();
     println!("on a full disk: {failed} of 10 requests lost");
     assert!(failed <= 2, "the points of the other core are published\n{}", service.log());
     std::fs::remove_file(filling).expect("it is there");
@@ -204,27 +165,20 @@ fn a_full_disk_stops_publishing_and_nothing_else() {
 
 #[test]
 fn with_a_full_disk_the_next_time_period_is_published_as_well() {
-    let (lab, client) = lab("full");
+    let (lab, client) = lab();
     let disk = SmallDisk::mount(48);
-    let dir = tempfile::tempdir_in(disk.path()).expect("there is room");
-    let log = "[log]\nlevel = \"warn,rustbalance=debug\"".to_owned();
-    let spec = Spec { turbo_lines: log, ..Spec::default() };
-    let service = Service::start_in(&lab, &spec, dir);
+    let service = Config::new().with(DEBUG).start_in(&lab, &Place::below(disk.path()));
     let newest = || {
-        let status = service.service_status();
-        let all = status["descriptors"].as_array().expect("a list").clone();
-        let whole = all.iter().filter(|one| one["hsdirs_ok"] == one["hsdirs_total"]);
-        whole.filter_map(|one| one["period"].as_u64()).max()
+        let all = service.main()["descriptors"].take();
+        let whole = all.list().iter().filter(|one| one["hsdirs_ok"] == one["hsdirs_total"]);
+        whole.map(|one| one["period"].number()).max()
     };
     let filling = disk.fill();
     // Consensuses are valid for a minute here, and a period has 8.
     service.wait_for_log("kept in memory", 300);
-    let before = wait_until("every HSDir has a descriptor", 120, newest).expect("it is served");
-    wait_until("the next period's descriptor", 600, || {
-        newest().is_some_and(|period| period > before).then_some(())
-    })
-    .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
-    client.control().and_then(|mut tor| tor.new_identity()).expect("the client answers");
+    let before = service.wait_until("every HSDir has a descriptor", 120, newest);
+    service.wait_until("the next period's descriptor", 600, || newest() > Some(before));
+    forget(&client);
     served_again(&client, &service, 60);
 
     // With room again, what the next process begins with is kept up to date.

@@ -4,6 +4,7 @@
 //! consensus.
 
 mod cluster;
+mod common;
 mod daemons;
 mod dashboard;
 mod embedding;

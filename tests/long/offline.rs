@@ -5,66 +5,45 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use nix::sys::signal::Signal;
-use rustbalance_lab::{Lab, Size, wait_until};
-use rustbalance_types::clock;
-use serde_json::Value;
+use kit::{Config, Json as _, Place, Signal, clock};
 use support::arti_client::{ArtiClient, new_user};
 use support::offline::{Master, put};
-use support::service::{Service, Spec};
+
+use crate::common::{new_client, small_lab};
 
 /// Clients may ask for the next period so long before it begins by our clock.
 const MARGIN: Duration = Duration::from_secs(45);
 
-/// The periods that are published.
-fn periods(status: &Value) -> impl Iterator<Item = u64> {
-    let all = status["descriptors"].as_array().expect("a list").iter();
-    all.filter_map(|one| one["period"].as_u64())
-}
-
 #[test]
 fn a_window_of_three_periods_is_served_to_its_end_and_renewed() {
-    let lab = Lab::shared(Size::Small).expect("a lab can be had");
-    let client = lab.client("offline").expect("a client starts");
-    let master = Master::new(&lab);
-    let dir = tempfile::tempdir().expect("a temporary directory");
-    let file = dir.path().join("main.periods");
+    let lab = small_lab();
+    let client = new_client(&lab, "offline");
+    let (master, place) = (Master::new(&lab), Place::new());
+    let file = place.path("main.periods");
     put(&master.derive("main.periods", "3", clock::wall()), &file);
-    let spec = Spec { service_lines: format!("credentials = {file:?}"), ..Spec::default() };
-    let service = Service::start_in(&lab, &spec, dir);
+    let service = Config::new().set("service.credentials", file.display()).start_in(&lab, &place);
     let arti = ArtiClient::start(&lab);
-    let status = service.service_status();
-    let until = status["vault"]["until"].as_str().expect("credentials have an end");
-    let until = humantime::parse_rfc3339(until).expect("it is a time");
+    let until = humantime::parse_rfc3339(service.main()["vault"]["until"].text());
+    let until = until.expect("credentials end at a time");
+    let periods = || service.main()["descriptors"].each("period");
 
-    let (mut seen, mut fetched, mut failed) = (BTreeSet::new(), 0, Vec::new());
+    let (mut seen, mut fetched) = (BTreeSet::new(), 0);
     while clock::wall() + MARGIN < until {
         fetched += 1;
-        if let Err(error) = client.fetch_fresh(&service.onion, 80, "/") {
-            failed.push(format!("tor, {:?}: {error:#}", clock::wall()));
-        }
-        if let Err(error) = arti.fetch(&service.onion, "/", new_user()) {
-            failed.push(format!("arti, {:?}: {error}", clock::wall()));
-        }
-        seen.extend(periods(&service.service_status()));
+        service.serves(&client);
+        service.expect(arti.fetch(&service.onion, "/", new_user()));
+        seen.extend(periods());
     }
     println!("{fetched} requests of each client, periods {seen:?}");
-    assert!(failed.is_empty(), "{failed:#?}\n{}", service.log());
     assert!(seen.len() >= 3, "two changes: {seen:?}");
     assert!(fetched > 50, "{fetched}");
 
-    let ended = wait_until("the end", 120, || {
-        Some(service.service_status()).filter(|status| status["vault"]["state"] == "expired")
-    });
-    let ended = ended.unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
+    let ended = service.wait_for_main("the end", 120, |main| main["vault"]["state"] == "expired");
     assert_eq!(ended["state"], "degraded", "{ended:#}");
     put(&master.derive("next.periods", "30", clock::wall()), &file);
     let renewed = clock::now();
     service.signal(Signal::SIGHUP);
-    wait_until("every period is published", 5, || {
-        (periods(&service.service_status()).count() == 2).then_some(())
-    })
-    .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
+    service.wait_until("every period is published", 5, || periods().len() == 2);
     println!("published {:?} after the reload", clock::since(renewed));
-    client.fetch_fresh(&service.onion, 80, "/").expect("it is served again");
+    service.serves(&client);
 }

@@ -5,18 +5,17 @@
 //! from its start to the first answer to a client, in turn over the same two instances.
 
 use std::collections::BTreeMap;
-use std::path::Path;
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
-use nix::sys::signal::Signal;
-use rustbalance_lab::client::{random_file, sha256};
-use rustbalance_lab::{Client, Frontend, Lab, LabOptions, OnionService, Size, wait_until};
-use rustbalance_status::hsdirs::{HeldStatus, VerifiedStatus};
-use rustbalance_types::clock;
-use serde_json::Value;
-use support::drop_in::{DropIn, told};
+use kit::{
+    Client, Json as _, Lab, LabOptions, Place, Process, Signal, Tally, Value, Visitors, clock,
+    median, wait_until,
+};
+use rustbalance_lab::{Frontend, OnionService};
+use support::onionbalance::{drop_in, told};
+
+use crate::common::{at_once, good_hsdirs, new_client, own_lab, random_bytes, secs, website};
 
 /// Each program's starts that are timed: addresses of their own, since the descriptors of one
 /// program are there for the next.
@@ -40,101 +39,79 @@ enum Clients {
     Forget,
 }
 
-/// The private network, a page behind two C tor instances, and clients.
+/// The private network, and a page behind two C tor instances, which answer for every frontend.
 struct Site {
-    /// The network.
     lab: Lab,
-    /// Tries until it is answered.
     client: Client,
-    /// Two of them, which answer for every frontend.
     instances: Vec<OnionService>,
-    /// The page's hash.
-    hash: String,
-    /// Where the page lies.
-    _root: tempfile::TempDir,
+    page: Vec<u8>,
 }
 
 impl Site {
-    /// Start everything, and wait until both instances are reachable by their own addresses.
+    /// Starts everything, and waits until both instances are reachable by their own addresses.
     fn start(frontends: usize) -> (Site, Vec<Frontend>) {
-        let options = LabOptions { size: Size::Small, quiet: true, ..LabOptions::default() };
-        let lab = Lab::start(options).expect("a lab can be had");
-        let client = lab.client("test").expect("a client starts");
-        let root = tempfile::tempdir().expect("a temporary directory can be made");
-        let hash = random_file(root.path(), "page", 10_000).expect("it can be written");
-        let nginx = lab.nginx(root.path()).expect("nginx starts");
-        let ports = [(80, nginx.address.to_string())];
+        let lab = own_lab(LabOptions::default());
+        let client = new_client(&lab, "test");
+        let page = random_bytes(10_000);
+        let ports = [(80, website(&lab, &[("page", &page)]).address.to_string())];
         let (frontends, instances) = lab.balanced(frontends, 2, &ports).expect("they start");
         for instance in &instances {
             instance.wait_reachable(&client, 80).expect("its own address is served");
         }
-        (Site { lab, client, instances, hash, _root: root }, frontends)
+        (Site { lab, client, instances, page }, frontends)
     }
 
-    /// Whether a client without a descriptor is answered with the page.
     fn answers(&self, client: &Client, hostname: &str) -> bool {
-        let answer = client.fetch_fresh(hostname, 80, "/page");
-        answer.is_ok_and(|answer| sha256(&answer.body) == self.hash)
+        client.fetch_fresh(hostname, 80, "/page").is_ok_and(|answer| answer.body == self.page)
     }
 
-    /// So many clients that have never asked for anything.
-    fn clients(&self) -> Vec<Client> {
-        let client = |_| self.lab.client("fresh").expect("a client starts");
-        (0..CLIENTS).map(client).map(|one| one.with_timeout(Duration::from_secs(20))).collect()
+    /// Starts clients that have never asked for anything.
+    fn clients(&self) -> [Client; CLIENTS] {
+        [(); _].map(|()| new_client(&self.lab, "fresh").with_timeout(secs(20)))
     }
 
-    /// How long it takes from `started` until one of `clients` is answered.
+    /// Returns how long it takes from `started` until one of `clients` is answered.
     fn answered_after(
         &self,
         started: Instant,
         hostname: &str,
-        (clients, between): (&[Client], Clients),
-        log: &(dyn Fn() -> String + Sync),
-    ) -> Duration {
-        let answered: Mutex<Option<Duration>> = Mutex::new(None);
-        let is_over = || answered.lock().expect("nobody panics with it").is_some();
-        std::thread::scope(|scope| {
-            for client in clients {
-                scope.spawn(|| {
-                    let mut forgot = clock::now();
-                    let _ = wait_until("a client is answered", SECONDS_MAX, || {
-                        if is_over() {
-                            return Some(());
-                        }
-                        if between == Clients::Forget && clock::since(forgot) >= FORGET_INTERVAL {
-                            client.control().and_then(|mut tor| tor.new_identity()).ok()?;
-                            forgot = clock::now();
-                        }
-                        self.answers(client, hostname).then(|| {
-                            let mut answered = answered.lock().expect("nobody panics with it");
-                            answered.get_or_insert(clock::since(started));
-                        })
-                    });
-                });
-            }
+        clients: &[Client],
+        between: Clients,
+    ) -> anyhow::Result<Duration> {
+        let answered = OnceLock::new();
+        let mut waits = at_once(clients, |client| {
+            let mut forgot = clock::now();
+            wait_until("a client is answered", SECONDS_MAX, || {
+                if between == Clients::Forget && clock::since(forgot) >= FORGET_INTERVAL {
+                    client.control().and_then(|mut tor| tor.new_identity()).ok()?;
+                    forgot = clock::now();
+                }
+                if answered.get().is_none() && self.answers(client, hostname) {
+                    answered.get_or_init(|| clock::since(started));
+                }
+                answered.get().copied()
+            })
         });
-        let answered = *answered.lock().expect("nobody panics with it");
-        answered.unwrap_or_else(|| panic!("nobody is answered\n{}", log()))
+        answered.get().copied().map_or_else(|| waits.remove(0), Ok)
     }
 
-    /// Restart both instances, which gives them new introduction points; how long it takes from
-    /// then until a client is answered that has forgotten older descriptors.
-    fn restart_instances(&mut self, hostname: &str, log: &(dyn Fn() -> String + Sync)) -> Duration {
-        let clients = self.clients();
-        let before = self.instances.clone();
-        let started = clock::now();
-        for (instance, before) in self.instances.iter_mut().zip(&before) {
-            *instance = self.lab.restart_onion_service(before).expect("it starts again");
+    /// Restarts both instances, which gives them new introduction points. Returns how long it takes
+    /// from then until a client is answered that has forgotten older descriptors.
+    fn restart_instances(&mut self, hostname: &str) -> anyhow::Result<Duration> {
+        let (clients, started) = (self.clients(), clock::now());
+        for instance in &mut self.instances {
+            *instance = self.lab.restart_onion_service(instance)?;
         }
-        self.answered_after(started, hostname, (&clients, Clients::Forget), log)
+        self.answered_after(started, hostname, &clients, Clients::Forget)
     }
 }
 
-/// What OnionBalance wrote, for people.
-fn log_of(frontend: &Frontend) -> String {
-    let log = std::fs::read_to_string(frontend.log()).unwrap_or_default();
-    let lines = log.lines().filter(|line| !line.contains("[DEBUG]"));
-    lines.fold(String::new(), |text, line| text + line + "\n")
+/// Returns the time, or panics with the error and OnionBalance's log.
+#[track_caller]
+fn expect(frontend: &Frontend, time: anyhow::Result<Duration>) -> Duration {
+    let log = kit::read(frontend.log());
+    let log = Vec::from_iter(log.lines().filter(|line| !line.contains("[DEBUG]")));
+    time.unwrap_or_else(|error| panic!("{error}\n{}", log.join("\n")))
 }
 
 /// The last revision counter that OnionBalance has used in each time period, from its log: it tells
@@ -146,8 +123,7 @@ fn counters(frontend: &Frontend) -> BTreeMap<u64, u64> {
     };
     let mut counters = BTreeMap::new();
     let mut counter = None;
-    let log = std::fs::read_to_string(frontend.log()).unwrap_or_default();
-    for line in log.lines() {
+    for line in kit::read(frontend.log()).lines() {
         let which = ["first", "second"].into_iter().find(|which| line.contains(which));
         if line.contains("Rev counter for ") {
             counter = number(line, "OPE ").map(|counter| (which, counter));
@@ -164,27 +140,15 @@ fn counters(frontend: &Frontend) -> BTreeMap<u64, u64> {
 
 /// Ask every responsible HSDir what it holds, until that is our newest descriptor everywhere; all
 /// have a counter above the last one of OnionBalance's.
-fn check_hsdirs(drop_in: &DropIn, theirs: &BTreeMap<u64, u64>) {
-    let found = wait_until("every HSDir holds our newest descriptor", SECONDS_MAX, || {
-        let found = rustbalance_admin::client::verify(&drop_in.admin_socket(), None).ok()?;
-        found.iter().all(VerifiedStatus::is_good).then_some(found)
-    })
-    .unwrap_or_else(|error| panic!("{error}\n{:#?}\n{}", drop_in.status(), drop_in.log()));
-    let found = found.into_iter().filter_map(|one| one.verification);
-    let held: Vec<HeldStatus> = found.flat_map(|one| one.hsdirs).collect();
-    assert!(!held.is_empty() && !theirs.is_empty(), "{held:#?} {theirs:?}");
+fn check_hsdirs(ours: &Process, theirs: &BTreeMap<u64, u64>) {
+    let held = ours.wait_until("every HSDir holds our newest", SECONDS_MAX, || good_hsdirs(ours));
+    println!("OnionBalance's last counters: {theirs:?}");
     let mut compared = 0;
     for one in &held {
-        let ours = one.revision.expect("it is read");
-        println!(
-            "period {} replica {} position {}: revision {ours}, OnionBalance's last {:?}",
-            one.period,
-            one.hsdir.replica,
-            one.hsdir.position,
-            theirs.get(&one.period)
-        );
-        if let Some(theirs) = theirs.get(&one.period) {
-            assert!(ours > *theirs, "{one:#?}");
+        let (period, revision) = (one["period"].number(), one["revision"].number());
+        println!("period {period}: revision {revision}");
+        if let Some(theirs) = theirs.get(&period) {
+            assert!(revision > *theirs, "{one:#}");
             compared += 1;
         }
     }
@@ -192,163 +156,97 @@ fn check_hsdirs(drop_in: &DropIn, theirs: &BTreeMap<u64, u64>) {
     assert!(compared > 0, "{held:#?} {theirs:?}");
 }
 
-/// The keys of an object, in order; of every object in it as well.
-fn keys(value: &Value, path: &str, found: &mut Vec<String>) {
+/// Returns the keys of an object and of every object in it, in order, each after its `path`.
+fn keys(value: &Value, path: &str) -> Vec<String> {
+    let with_inner = |(key, value)| {
+        let path = format!("{path}.{key}");
+        [vec![path.clone()], keys(value, &path)].concat()
+    };
     match value {
-        Value::Object(map) => {
-            for (key, value) in map {
-                found.push(format!("{path}.{key}"));
-                keys(value, &format!("{path}.{key}"), found);
-            }
-        }
-        Value::Array(list) => list.iter().for_each(|one| keys(one, path, found)),
-        _ => {}
+        Value::Object(map) => map.iter().flat_map(with_inner).collect(),
+        Value::Array(list) => list.iter().flat_map(|one| keys(one, path)).collect(),
+        _ => Vec::new(),
     }
-}
-
-/// The same of a whole answer.
-fn all_keys(value: &Value) -> Vec<String> {
-    let mut found = Vec::new();
-    keys(value, "", &mut found);
-    found
 }
 
 #[test]
 fn it_is_reachable_sooner_than_onionbalance() {
     let (site, frontends) = Site::start(2 * ROUNDS);
-    let tor = site.lab.client("onionbalance").expect("a client starts");
+    let tor = new_client(&site.lab, "onionbalance");
     let mut table = Vec::new();
     for [theirs, ours] in frontends.as_chunks().0 {
-        let clients = site.clients();
-        let started = clock::now();
+        let (clients, started) = (site.clients(), clock::now());
         let balance = site.lab.start_onionbalance(theirs, &tor, "warning");
         let balance = balance.expect("OnionBalance starts");
-        let they =
-            site.answered_after(started, &theirs.hostname, (&clients, Clients::Keep), &|| {
-                log_of(theirs)
-            });
-        balance.stop().expect("it ends");
-        let dir = tempfile::tempdir().expect("a temporary directory can be made");
-        let clients = site.clients();
-        let started = clock::now();
-        let drop_in = DropIn::start(&site.lab, ours, dir.path());
-        let we = site
-            .answered_after(started, &ours.hostname, (&clients, Clients::Keep), &|| drop_in.log());
-        table.push((they, we));
+        let they = site.answered_after(started, &theirs.hostname, &clients, Clients::Keep);
+        let they = expect(theirs, they);
+        balance.stop().expect("OnionBalance ends");
+        let (clients, started) = (site.clients(), clock::now());
+        let process = drop_in(&site.lab, ours, &Place::new());
+        let we = site.answered_after(started, &ours.hostname, &clients, Clients::Keep);
+        table.push([they, process.expect(we)]);
     }
     println!("from start to reachable, OnionBalance and RustBalance: {table:.1?}");
-    let median = |mut times: Vec<Duration>| {
-        times.sort_unstable();
-        times[times.len() / 2]
-    };
-    let they = median(table.iter().map(|(they, _)| *they).collect());
-    let we = median(table.iter().map(|(_, we)| *we).collect());
+    let [they, we] = [0, 1].map(|at| median(table.iter().map(|row| row[at])).expect("rounds"));
     // A third at most is promised; a machine that does something else as well decides nothing.
     let share = we.as_secs_f64() / they.as_secs_f64();
     println!("the medians: {they:.1?} and {we:.1?}, {share:.2} of it (promised: 0.33 at most)");
     assert!(we <= they, "{table:.1?}");
 }
 
-/// Says so when it is dropped, also by a panic.
-struct Over<'a>(&'a AtomicBool);
-
-impl Drop for Over<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-}
-
-/// Under requests on fresh circuits, have OnionBalance `stop` and ours begin, until every HSDir has
-/// its descriptors, whatever counters OnionBalance had left there: how many requests were answered,
-/// and what became of the others.
-fn take_over(
-    site: &Site,
-    frontend: &Frontend,
-    dir: &Path,
-    stop: impl FnOnce(),
-) -> (DropIn, u32, Vec<String>) {
-    let over = AtomicBool::new(false);
-    let client = site.lab.client("loop").expect("a client starts");
-    std::thread::scope(|scope| {
-        let requests = scope.spawn(|| {
-            let (mut answered, mut failed) = (0_u32, Vec::new());
-            let begun = clock::now();
-            while !over.load(Ordering::Relaxed) {
-                let at = clock::since(begun);
-                match client.fetch_fresh(&frontend.hostname, 80, "/page") {
-                    Ok(_) => answered += 1,
-                    Err(error) => failed.push(format!("from {at:.1?} on: {error:#}")),
-                }
-            }
-            (answered, failed)
-        });
-        let ended = Over(&over);
-        stop();
-        let drop_in = DropIn::start(&site.lab, frontend, dir);
-        let published = wait_until("every HSDir has it", SECONDS_MAX, || {
-            let status = drop_in.status()?;
-            let descriptors = status["services"][0]["descriptors"].as_array()?.clone();
-            let whole = |one: &Value| one["hsdirs_ok"] == one["hsdirs_total"];
-            (descriptors.len() == 2 && descriptors.iter().all(whole)).then_some(())
-        });
-        drop(ended);
-        let (answered, failed) = requests.join().expect("the client does not panic");
-        if let Err(error) = published {
-            panic!("{error}\n{:#?}\n{}", drop_in.status(), drop_in.log());
-        }
-        (drop_in, answered, failed)
-    })
+/// Under requests on fresh circuits, has OnionBalance `stop` and ours begin, until every HSDir has
+/// its descriptors, whatever counters OnionBalance had left there.
+fn take_over(site: &Site, frontend: &Frontend, stop: impl FnOnce()) -> (Process, Tally) {
+    let (client, onion) = (new_client(&site.lab, "loop"), frontend.hostname.clone());
+    let visitors = Visitors::in_a_row(move || client.fetch_fresh(&onion, 80, "/page").map(drop));
+    stop();
+    let ours = drop_in(&site.lab, frontend, &Place::new());
+    ours.wait_until("every HSDir has it", SECONDS_MAX, || {
+        ours.uploaded().filter(|all| all.len() == 2)
+    });
+    (ours, visitors.finish())
 }
 
 #[test]
 fn it_takes_over_with_the_same_files_and_clients_go_on() {
     let (mut site, frontends) = Site::start(1);
-    let frontend = frontends.into_iter().next().expect("one was made");
-    let tor = site.lab.client("onionbalance").expect("a client starts");
-    let balance = site.lab.start_onionbalance(&frontend, &tor, "debug");
+    let (frontend, onion) = (&frontends[0], &frontends[0].hostname);
+    let balance = site.lab.start_onionbalance(frontend, &new_client(&site.lab, "balance"), "debug");
     let balance = balance.expect("OnionBalance starts");
-    let log = || log_of(&frontend);
-    let clients = (&site.clients()[..], Clients::Keep);
-    site.answered_after(clock::now(), &frontend.hostname, clients, &log);
+    let clients = site.clients();
+    expect(frontend, site.answered_after(clock::now(), onion, &clients, Clients::Keep));
     // The time that OnionBalance needs after a restart of its instances: the measure for ours.
-    let they = site.restart_instances(&frontend.hostname, &log);
-    let theirs = told(&frontend.status_socket).expect("it tells");
+    let they = expect(frontend, site.restart_instances(onion));
+    let theirs = told(&frontend.status_socket).expect("OnionBalance answers");
 
-    let dir = tempfile::tempdir().expect("a temporary directory can be made");
-    let (drop_in, answered, failed) = take_over(&site, &frontend, dir.path(), || {
-        balance.stop().expect("OnionBalance ends");
-    });
-    println!("while it took over: {answered} requests answered, {failed:?} failed");
-    assert!(answered > 5 && failed.is_empty(), "{answered} {failed:#?}\n{}", drop_in.log());
-    assert!(drop_in.log().contains("ONIONBALANCE_TOR_CONTROL_SOCKET: it has no effect"));
-    check_hsdirs(&drop_in, &counters(&frontend));
+    let (process, visits) = take_over(&site, frontend, || balance.stop().expect("it runs"));
+    println!("while it took over: {visits}");
+    assert!(visits.len() > 5 && visits.lost() == 0, "{}", process.log());
+    kit::assert_has(&process.log(), &["ONIONBALANCE_TOR_CONTROL_SOCKET: it has no effect"]);
+    check_hsdirs(&process, &counters(frontend));
 
     // OnionBalance's monitoring finds everything where it was.
-    let ours = told(&frontend.status_socket).expect("it tells");
-    assert_eq!(all_keys(&ours), all_keys(&theirs), "{ours:#}\n{theirs:#}");
-    for (path, index) in [("onionAddress", 0), ("publishAttemptFirstDescriptor", 1)] {
-        let text = |one: &Value| one["services"][0][path].as_str().map(str::to_owned);
-        let (ours, theirs) = (text(&ours).expect("a text"), text(&theirs).expect("a text"));
-        assert_eq!(ours.len(), theirs.len(), "{ours} {theirs}");
-        assert!(index == 1 || ours == theirs, "{ours} {theirs}");
-    }
+    let ours = told(&frontend.status_socket).expect("the process answers");
+    assert_eq!(keys(&ours, ""), keys(&theirs, ""), "{ours:#}\n{theirs:#}");
+    let both = |field: &str| [&ours, &theirs].map(|told| told["services"][0][field].text());
+    let [addresses, times] = ["onionAddress", "publishAttemptFirstDescriptor"].map(both);
+    assert_eq!(addresses[0], addresses[1]);
+    assert_eq!(times[0].len(), times[1].len(), "{times:?}");
 
     // Instances that were restarted have new points. On a test network OnionBalance looks for them
     // every 20 seconds, in place of the public network's 600; we look every 60 on both.
-    let we = site.restart_instances(&frontend.hostname, &|| drop_in.log());
+    let we = process.expect(site.restart_instances(onion));
     println!("instances that begin anew: OnionBalance {they:.1?}, RustBalance {we:.1?}");
 
     // SIGHUP reads OnionBalance's file again: one instance is taken out.
-    let yaml = std::fs::read_to_string(&frontend.config).expect("it is there");
+    let yaml = kit::read(&frontend.config);
     let gone = format!("  - address: {}\n", site.instances[1].hostname);
     assert!(yaml.contains(&gone), "{yaml}");
-    std::fs::write(&frontend.config, yaml.replace(&gone, "")).expect("it is writable");
-    drop_in.signal(Signal::SIGHUP);
-    wait_until("one instance is left", SECONDS_MAX, || {
-        let told = told(&frontend.status_socket)?;
-        let instances = told["services"][0]["instances"].as_array()?.clone();
-        (instances.len() == 1).then_some(())
-    })
-    .unwrap_or_else(|error| panic!("{error}\n{}", drop_in.log()));
-    assert!(site.answers(&site.client, &frontend.hostname), "{}", drop_in.log());
+    kit::write(&frontend.config, yaml.replace(&gone, ""));
+    process.signal(Signal::SIGHUP);
+    process.wait_until("one instance is left", SECONDS_MAX, || {
+        let told = told(&frontend.status_socket).unwrap_or_default();
+        told["services"][0]["instances"].as_array().is_some_and(|all| all.len() == 1)
+    });
+    assert!(site.answers(&site.client, onion), "{}", process.log());
 }

@@ -1,19 +1,17 @@
 //! The end of an outage: the time until the next client is served, and the guards that serve it.
 
-use std::time::Duration;
-
-use rustbalance_lab::{Client, Far, Lab, LabOptions, Latency, Size, wait_until};
+use kit::{Client, Config, Lab, Process, pause};
+use rustbalance_lab::{Far, Latency};
 use support::recovery::{outage, served_again};
-use support::rough::last_for;
-use support::service::{Service, Spec};
+
+use crate::common::{full, new_client, own_lab, secs};
 
 /// Starts a service with the default vanguards, 75 ms from the relays, and a client beside those.
-fn start() -> (Lab, Lab, Far, Service, Client) {
-    let options = LabOptions { size: Size::Full, quiet: true, ..LabOptions::default() };
-    let near = Lab::start(options).expect("a lab starts");
+fn start() -> (Lab, Lab, Far, Process, Client) {
+    let near = own_lab(full());
     let (lab, far) = near.far(Latency::ms(75, 0)).expect("root can make a namespace");
-    let service = Service::start(&lab, &Spec::default());
-    let client = near.client("outages").expect("a client starts");
+    let service = Config::new().start(&lab);
+    let client = new_client(&near, "outages");
     (near, lab, far, service, client)
 }
 
@@ -30,7 +28,7 @@ fn a_client_is_served_within_ten_seconds_after_an_outage() {
             served_again(&client, &service, 120);
             let served = outage(&lab, &far, &service, &client, seconds);
             println!("connections hang: {hangs}; served {served:?} after {seconds} s of outage");
-            assert!(served < Duration::from_secs(10), "{served:?}\n{}", service.log());
+            assert!(served < secs(10), "{served:?}\n{}", service.log());
         }
     }
     assert_eq!(service.status()["network"]["guards_last_day"], 2, "{}", service.log());
@@ -38,13 +36,12 @@ fn a_client_is_served_within_ten_seconds_after_an_outage() {
 
 /// Lets `fail` block and unblock relays, and demands that the service keeps its two guards. `fail`
 /// gets one guard and all other relays. A connection to a blocked relay hangs.
-fn demand_same_guards(fail: impl FnOnce(&Far, &Service, &str, &[&str])) {
+fn demand_same_guards(fail: impl FnOnce(&Far, &Process, &str, &[&str])) {
     let (_near, lab, far, service, client) = start();
     // Of all relays that have lost their links, the service dials a guard first.
     let links = far.reached().len();
     lab.relays().iter().for_each(|relay| far.reset(&relay.nickname));
-    let guard = wait_until("a new link", 60, || far.reached().get(links).cloned());
-    let guard = guard.expect("the service connects again");
+    let guard = service.wait_until("a new link", 60, || far.reached().get(links).cloned());
     served_again(&client, &service, 120);
 
     let relays = lab.relays().iter().map(|relay| relay.nickname.as_str());
@@ -53,7 +50,7 @@ fn demand_same_guards(fail: impl FnOnce(&Far, &Service, &str, &[&str])) {
     far.unblock_all();
     for _ in 0..3 {
         served_again(&client, &service, 120);
-        last_for(5);
+        pause(secs(5));
     }
     assert_eq!(service.status()["network"]["guards_last_day"], 2, "{}", service.log());
 }
@@ -68,7 +65,7 @@ fn a_connection_that_fails_after_a_long_outage_adds_no_guard() {
         service.wait_for_log("no guard is reachable", 60);
         others.iter().for_each(|relay| far.unblock(relay));
         service.wait_for_log("a guard is reachable again", 60);
-        last_for(2);
+        pause(secs(2));
     });
 }
 
@@ -78,10 +75,10 @@ fn a_connection_that_fails_after_a_long_outage_adds_no_guard() {
 fn a_connection_that_fails_after_a_short_outage_adds_no_guard() {
     demand_same_guards(|far, _, guard, others| {
         far.block(guard);
-        last_for(3);
+        pause(secs(3));
         others.iter().for_each(|relay| far.block(relay));
-        last_for(3);
+        pause(secs(3));
         others.iter().for_each(|relay| far.unblock(relay));
-        last_for(5);
+        pause(secs(5));
     });
 }

@@ -11,23 +11,19 @@ mod vm;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::OnceLock;
+use std::sync::LazyLock;
 
-use image::Image;
-use rustbalance_lab::{Lab, Size, wait_until};
+use kit::{Answer, Config, Json as _, Place, Process, Signal, assert_has, repository, send_signal};
+
+use self::image::Image;
+use crate::common::{file_ending, new_client, run, small_lab, website};
 
 /// The time of every file in the packages: 2026-01-01.
 const EPOCH: &str = "1767225600";
 /// Longest wait for a service that starts without io_uring beside other work.
 const READY_SECONDS_MAX: u64 = 120;
 
-/// Run a command to its end; its output, both streams.
-fn run(command: &mut Command) -> String {
-    let output = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
-    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    assert!(output.status.success(), "{command:?}\n{text}");
-    text
-}
+const HELLO: &str = "[[service]]\n[[service.port]]\nvirtual = 80\nhello = true\n";
 
 /// Have the sources in `repository` build everything, into `out`. `target` is where cargo works.
 fn release(repository: &Path, out: &Path, target: Option<&Path>) {
@@ -43,142 +39,116 @@ fn release(repository: &Path, out: &Path, target: Option<&Path>) {
     run(&mut command);
 }
 
-/// What these sources make, built once; or, in `RUSTBALANCE_RELEASE`, what `scripts/release` has
-/// made before and is to be tested.
-fn released() -> &'static Path {
-    static RELEASED: OnceLock<PathBuf> = OnceLock::new();
-    RELEASED.get_or_init(|| {
-        if let Some(made) = std::env::var_os("RUSTBALANCE_RELEASE") {
-            return made.into();
-        }
-        let out = Path::new(env!("CARGO_TARGET_TMPDIR")).join("packages");
-        let _ = std::fs::remove_dir_all(&out);
-        release(Path::new(env!("CARGO_MANIFEST_DIR")), &out, None);
-        out
-    })
-}
+/// What these sources make; or, in `RUSTBALANCE_RELEASE`, what `scripts/release` has made before
+/// and is to be tested.
+static RELEASED: LazyLock<PathBuf> = LazyLock::new(|| {
+    if let Some(made) = std::env::var_os("RUSTBALANCE_RELEASE") {
+        return made.into();
+    }
+    let out = kit::scratch().join("packages");
+    let _ = std::fs::remove_dir_all(&out);
+    release(repository(), &out, None);
+    out
+});
 
-/// The one file that was made with this ending.
+/// Returns the one file that was made with this ending.
 fn made(ending: &str) -> PathBuf {
-    let entries = std::fs::read_dir(released()).expect("it was made").flatten();
-    let mut found = entries.map(|entry| entry.path());
-    let found = found.find(|path| path.to_string_lossy().ends_with(ending));
-    found.unwrap_or_else(|| panic!("no {ending} in {}", released().display()))
+    file_ending(&RELEASED, ending)
 }
 
 /// Returns a directory with the files of the static archive.
-fn unpacked_archive() -> tempfile::TempDir {
-    let dir = tempfile::tempdir().expect("a temporary directory can be made");
-    run(Command::new("tar")
-        .args(["--strip-components=1", "-xzf"])
-        .arg(made("-linux.tar.gz"))
-        .arg("-C")
-        .arg(dir.path()));
-    dir
+fn unpacked_archive() -> Place {
+    let place = Place::new();
+    place.shell(&format!("tar --strip-components=1 -xzf {:?}", made("-linux.tar.gz")));
+    place
 }
 
 #[test]
 fn the_static_binary_needs_nothing_of_the_system_below_it() {
-    let dir = unpacked_archive();
-    let root = dir.path();
-    let binary = root.join("rustbalance");
-    let said = run(Command::new("file").arg(&binary));
-    assert!(said.contains("static-pie linked") && said.contains("stripped"), "{said}");
-    let said = run(Command::new("ldd").arg(&binary));
-    assert!(said.contains("statically linked"), "{said}");
-    let empty = root.join("empty");
-    std::fs::create_dir(&empty).expect("it is writable");
-    std::fs::copy(&binary, empty.join("rustbalance")).expect("there is room");
-    let said = run(Command::new("chroot").arg(&empty).args(["/rustbalance", "--version"]));
-    assert!(said.contains(env!("CARGO_PKG_VERSION")), "{said}");
+    let archive = unpacked_archive();
+    assert_has(&archive.shell("file rustbalance"), &["static-pie linked", "stripped"]);
+    assert_has(&archive.shell("ldd rustbalance 2>&1"), &["statically linked"]);
+    let said =
+        archive.shell("mkdir empty; cp rustbalance empty; chroot empty /rustbalance --version");
+    assert_has(&said, &[env!("CARGO_PKG_VERSION")]);
     // Without /etc/passwd and /etc/group it names them, and does not panic.
-    let config = "[[service]]\n[[service.port]]\nvirtual = 80\nhello = true\n";
-    std::fs::write(empty.join("config.toml"), config).expect("the new root is writable");
-    let arguments = ["/rustbalance", "check", "--config", "/config.toml", "--state-dir", "/state"];
-    let refused = Command::new("chroot").arg(&empty).args(arguments).output().expect("chroot runs");
-    assert_eq!(refused.status.code(), Some(78), "{refused:?}");
-    assert!(String::from_utf8_lossy(&refused.stderr).contains("/etc/group"), "{refused:?}");
+    archive.write("empty/config.toml", HELLO);
+    let check = "empty /rustbalance check --config /config.toml --state-dir /state".split(' ');
+    Answer::of(archive.enter(Command::new("chroot").args(check))).fails(78, &["/etc/group"]);
     // Nor does it load anything: arti looks up the group `nobody`, which /etc/group does not have.
     let script = r#"chmod 755 . && mkdir -m 700 state && chown nobody state
         printf 'passwd: files systemd\ngroup: files systemd\n' >nsswitch.conf
-        printf '[[service]]\n[[service.port]]\nvirtual = 80\nhello = true\n' >config.toml
+        cp empty/config.toml .
         chmod 644 nsswitch.conf config.toml && mount --bind nsswitch.conf /etc/nsswitch.conf
         setpriv --reuid=nobody --regid=nogroup --clear-groups \
             ./rustbalance check --config config.toml --state-dir state"#;
-    run(Command::new("unshare").current_dir(root).args(["--mount", "sh", "-ec", script]));
+    run(archive.enter(Command::new("unshare").args(["--mount", "sh", "-ec", script])));
 }
 
 #[test]
 fn another_directory_makes_the_same_files() {
-    let dir = tempfile::tempdir().expect("a temporary directory can be made");
-    let (copy, out) = (dir.path().join("elsewhere/with-a-longer-name"), dir.path().join("out"));
-    std::fs::create_dir_all(&copy).expect("it is writable");
-    let sources = format!(
-        "cd {} && tar --create --exclude=./target --exclude=./.git . |
-         tar --extract --directory={}",
-        env!("CARGO_MANIFEST_DIR"),
-        copy.display()
-    );
-    run(Command::new("sh").args(["-c", &sources]));
-    release(&copy, &out, Some(&dir.path().join("built")));
-    let sums = |path: &Path| std::fs::read_to_string(path.join("SHA256SUMS")).expect("it is made");
-    assert_eq!(sums(&out), sums(released()));
-    assert!(sums(&out).lines().count() >= 5, "{}", sums(&out));
+    let (place, copy) = (Place::new(), "elsewhere/with-a-longer-name");
+    place.shell(&format!(
+        "mkdir --parents {copy}
+         tar --create --directory={:?} --exclude=./target --exclude=./.git . |
+         tar --extract --directory={copy}",
+        repository()
+    ));
+    release(&place.path(copy), &place.path("out"), Some(&place.path("built")));
+    let sums = place.read("out/SHA256SUMS");
+    assert_eq!(sums, kit::read(RELEASED.join("SHA256SUMS")));
+    assert!(sums.lines().count() >= 5, "{sums}");
 }
 
 #[test]
 fn the_image_serves_a_page_as_docker_runs_it() {
-    let lab = Lab::shared(Size::Small).expect("a lab can be had");
-    let client = lab.client("container").expect("a client starts");
-    let site = tempfile::tempdir().expect("a temporary directory can be made");
-    std::fs::write(site.path().join("page"), "from a container").expect("it is writable");
-    let nginx = lab.nginx(site.path()).expect("nginx starts");
-    let port = nginx.address.port();
+    let lab = small_lab();
+    let client = new_client(&lab, "container");
+    let port = website(&lab, &[("page", b"from a container")]).address.port();
     let image = Image::unpack(&made(".oci.tar"));
     // As in packaging/container: the name of the web server is in /etc/hosts or DNS.
     image.write("etc/hosts", "127.0.0.1 web\n");
-    let config = |key: &str| {
-        format!(
-            "{key}\n[[service.port]]\nvirtual = 80\nbackends = [\"web:{port}\"]\n\
-             allow_hostnames = [\"web\"]\n[turbo]\ninstances = 2\n{}",
-            lab.arti_toml()
-        )
-    };
-    let told = |top: &str, key: &str| {
-        let text = format!("{top}\n[[service]]\nname = \"main\"\n{}", config(key));
-        image.write("etc/rustbalance/rustbalance.toml", &text);
-        image.run(&["check", "--explain", "--config", "/etc/rustbalance/rustbalance.toml"])
+    let config = Config::new().backends([format!("web:{port}")]).port("allow_hostnames = ['web']");
+    let check = |lines: &str| {
+        let text = config.clone().with(lines).text(&lab.arti_toml());
+        // The state is where the image's environment says.
+        image.write("etc/rustbalance/rustbalance.toml", &text.replace("state_dir = \"state\"", ""));
+        image.run("check --explain --config /etc/rustbalance/rustbalance.toml")
     };
     // The root of a volume, as platforms make it.
     for (owner, mode, taken) in
         [(0, "0777", false), (0, "2775", false), (0, "1777", true), (65532, "0700", true)]
     {
         image.volume(owner, mode);
-        let (code, said) = told("", "");
-        assert_eq!(code, Some(if taken { 0 } else { 78 }), "{owner} {mode}: {said}");
+        let answer = check("");
+        assert_eq!(answer.code, if taken { 0 } else { 78 }, "{owner} {mode}: {answer:?}");
     }
     // As in kubernetes.yaml, on an emptyDir.
     image.volume(0, "2777");
     for (key, guard) in [("secrets", "Docker:"), ("onion", "Kubernetes:")] {
-        let (code, said) = told("trusted_group = 65532", &format!("key = \"/run/{key}/main.key\""));
-        assert!(code == Some(0) && said.contains(guard), "{said}");
+        let answer = check(&format!("trusted_group = 65532\nservice.key = '/run/{key}/main.key'"));
+        assert_has(&(answer.err.clone() + &answer.ok()), &[guard]);
     }
-    let (_, said) = image.run(&["doctor"]);
+    let doctor = image.run("doctor");
+    let said = doctor.out + &doctor.err;
     let ring = said.lines().find(|line| line.contains(" io_uring ")).unwrap_or(&said);
-    assert!(ring.contains("seccomp") && ring.contains("run on epoll"), "{said}");
+    assert_has(ring, &["seccomp", "run on epoll"]);
 
-    let mut running = image.start(&lab);
-    wait_until("clients can come", READY_SECONDS_MAX, || {
-        assert!(running.child.try_wait().expect("our child").is_none(), "{}", running.log.text());
-        (image.run(&["status", "--ready"]).0 == Some(0)).then_some(())
-    })
-    .unwrap_or_else(|error| panic!("{error}\n{}", running.log.text()));
-    let status = image.status();
-    assert_eq!((&status["io"], &status["pid"]), (&"epoll".into(), &1.into()), "{status:#}");
-    let onion = status["services"][0]["onion"].as_str().expect("it has one");
-    let answer = client.fetch_fresh(onion, 80, "/page");
-    let answer = answer.unwrap_or_else(|error| panic!("{error:#}\n{}", running.log.text()));
-    assert_eq!(answer.body, b"from a container");
-    // `docker stop`.
-    assert_eq!(running.stop().code(), Some(0), "{}", running.log.text());
+    let container = image.start(&lab);
+    container.wait_until("clients can come", READY_SECONDS_MAX, || {
+        assert_eq!(container.ended(), None, "{}", container.log());
+        image.run("status --ready").code == 0
+    });
+    let status = image.run("status --json").json();
+    assert!(status["io"] == "epoll" && status["pid"] == 1, "{status:#}");
+    let page = client.fetch_fresh(status["services"][0]["onion"].text(), 80, "/page");
+    assert_eq!(container.expect(page).body, b"from a container");
+    assert_eq!(docker_stop(&container), Some(0), "{}", container.log());
+}
+
+/// Sends SIGTERM to a container's first process, and waits for a drain without clients.
+fn docker_stop(unshare: &Process) -> Option<i32> {
+    let first = unshare.proc(&format!("task/{}/children", unshare.pid()));
+    send_signal(first.trim().parse().expect("unshare has one child"), Signal::SIGTERM);
+    unshare.wait(45).code()
 }

@@ -1,15 +1,13 @@
 //! The tutorial `docs/tutorials/production.md`, word for word, as root on a machine with systemd.
 
 use std::collections::BTreeSet;
-use std::process::Command;
 
-use nix::sched::{CloneFlags, unshare};
-use rustbalance_lab::{Lab, LabOptions, Size, skipped, wait_until};
+use kit::{Json as _, Lab, Program};
 
-use crate::cluster::tutorial::container::Container;
+use crate::cluster::tutorial::container::{CONFIG, Container};
+use crate::common::{full, new_client, own_lab};
 
 const PAGE: &str = include_str!("../../docs/tutorials/production.md");
-const CONFIG: &str = "etc/rustbalance/rustbalance.toml";
 
 /// The rest of `nginx.conf`: the page's two web servers, each of which answers with its port.
 const WEB_SERVERS: &str = "daemon off; master_process off; pid nginx.pid;
@@ -22,64 +20,46 @@ const WEB_SERVERS: &str = "daemon off; master_process off; pid nginx.pid;
 /// same address with two checked backends, proof of work and the dashboard.
 #[test]
 fn the_production_tutorial_ends_with_two_backends_that_serve() {
-    let prepare = || -> std::io::Result<Container> {
-        unshare(CloneFlags::CLONE_NEWNET)?;
-        Container::new("server")
-    };
-    let mut machine = match prepare() {
-        Ok(machine) => machine,
-        Err(refused) => return skipped(format!("no namespaces or no cgroup: {refused}")),
-    };
-    let loopback = Command::new("ip").args(["link", "set", "lo", "up"]).status();
-    assert!(loopback.expect("iproute2 is installed").success());
-    let options = LabOptions { size: Size::Full, quiet: true, ..LabOptions::default() };
-    let lab = Lab::start(options).expect("loopback is up");
+    let Some([mut machine]) = Container::in_own_network(["server"]) else { return };
+    let lab = own_lab(full());
     machine.boot(&lab);
-    let configure = |text: &str| {
-        let text = format!("{text}{}", lab.arti_toml());
-        std::fs::write(machine.path(CONFIG), text).expect("there is room");
-    };
-    configure(&std::fs::read_to_string(machine.path(CONFIG)).expect("the package has it"));
+    machine.append(CONFIG, &lab.arti_toml());
     machine.does("systemctl enable --now rustbalance");
-    let onion = service_status(&machine)["onion"].as_str().expect("it runs").to_owned();
+    let onion = machine.status()["services"][0]["onion"].text().to_owned();
 
-    let mut screen = String::new();
+    let (mut screen, mut web_servers) = (String::new(), Vec::new());
     for block in PAGE.split("```").skip(1).step_by(2) {
         match block.split_once('\n') {
-            Some(("nginx", settings)) => start_nginx(&lab, settings),
-            Some(("toml", text)) => configure(text),
+            Some(("nginx", settings)) => web_servers.push(start_nginx(&lab, settings)),
+            Some(("toml", text)) => {
+                kit::write(machine.path(CONFIG), [text, &lab.arti_toml()].concat())
+            }
             Some(("sh", lines)) => screen.extend(lines.lines().map(|line| machine.does(line))),
             _ => panic!("the test cannot run this block: {block}"),
         }
     }
 
-    let client = lab.client("visitor").expect("a client starts");
+    let client = new_client(&lab, "visitor");
     let mut answers = BTreeSet::new();
-    wait_until("both backends have served a visitor", 180, || {
-        answers.insert(client.fetch_fresh(&onion, 80, "/").ok()?.body);
-        (answers.len() == 2).then_some(())
-    })
-    .unwrap_or_else(|error| panic!("{error}\n{}", service_status(&machine)));
+    machine.wait_until("both backends have served a visitor", 180, || {
+        answers.extend(client.fetch_fresh(&onion, 80, "/").map(|page| page.body));
+        answers.len() == 2
+    });
     assert_eq!(answers, BTreeSet::from([b"8080".to_vec(), b"8081".to_vec()]));
-    let service = service_status(&machine);
+    let service = &machine.status()["services"][0];
     assert_eq!(service["pow"]["enabled"], true, "{service}");
     assert_eq!(service["backends"][0]["check"], "ok", "{service}");
     assert!(screen.contains("http://rustbalance.localhost:9180"), "{screen}");
     machine.does("curl --fail --silent http://127.0.0.1:9180/readyz");
 }
 
-fn start_nginx(lab: &Lab, settings: &str) {
+/// The page's settings have a block `events`, so they cannot go into a [`kit::NginxConfig`].
+fn start_nginx(lab: &Lab, settings: &str) -> Program {
     let file = lab.dir().join("nginx.conf");
-    std::fs::write(&file, format!("{settings}{WEB_SERVERS}")).expect("there is room");
+    kit::write(&file, format!("{settings}{WEB_SERVERS}"));
     let mut nginx = lab.command("nginx");
-    nginx.args(["-e", "stderr", "-p"]).arg(lab.dir()).arg("-c").arg(&file);
-    let (_, log) = lab.spawn_logged(&mut nginx).expect("nginx is installed");
-    wait_until("nginx listens", 15, || lab.dir().join("nginx.pid").exists().then_some(()))
-        .unwrap_or_else(|error| panic!("{error}\n{}", log.text()));
-}
-
-fn service_status(machine: &Container) -> serde_json::Value {
-    let socket = machine.path("var/lib/rustbalance/admin.sock");
-    let status = rustbalance_admin::client::status_of_any_version(&socket);
-    status.unwrap_or_default()["services"][0].clone()
+    let nginx = lab.spawn(nginx.args(["-e", "stderr", "-p"]).arg(lab.dir()).arg("-c").arg(&file));
+    let listens = kit::wait_until("nginx", 15, || lab.dir().join("nginx.pid").metadata().ok());
+    assert!(listens.is_ok(), "{}", nginx.log());
+    nginx
 }

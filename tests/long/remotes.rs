@@ -2,185 +2,133 @@
 //! Clients of the one address reach all of them; one that is killed leaves the descriptor within a
 //! look at its points, and one that comes back with other points is found within another.
 
-use std::path::Path;
 use std::time::Duration;
 
-use nix::sys::signal::Signal;
-use rustbalance_lab::{Lab, OnionService, OnionServiceSpec, Size, wait_until};
-use rustbalance_types::clock;
-use serde_json::Value;
-use support::arti_client::{self, ArtiClient};
-use support::named::named;
-use support::service::{Service, Spec, state_dir};
+use kit::{Config, Json as _, Lab, Process, Signal, Value, assert_has, clock, send_signal};
+use rustbalance_lab::OnionService;
+use support::arti_client::{ArtiClient, new_user};
+use support::descriptors::named;
 
-/// Seconds between two looks at a remote instance's points in these tests.
-const POLL_SECONDS: u64 = 5;
+use crate::common::{c_tor, new_client, remote_instance, small_lab, stir, website};
 
-/// An nginx whose page says `text`; where it listens.
-fn page(lab: &Lab, root: &Path, text: &str) -> String {
-    let root = root.join(text);
-    std::fs::create_dir(&root).expect("the directory is writable");
-    std::fs::write(root.join("page"), text).expect("the directory is writable");
-    lab.nginx(&root).expect("nginx starts").address.to_string()
+/// Starts an nginx whose page says `text`, and returns its address.
+fn page(lab: &Lab, text: &str) -> String {
+    website(lab, &[("page", text.as_bytes())]).address.to_string()
 }
 
-/// A C tor instance of the service at `onion`, in front of a page that says `text`.
-fn instance(lab: &Lab, root: &Path, onion: &str, text: &str) -> OnionService {
-    let spec = OnionServiceSpec::instance(vec![(80, page(lab, root, text))]);
-    lab.balanced_service(&spec, onion).expect("the instance starts")
-}
-
-/// The lines that name these instances in a `[[service]]`.
-fn remotes(names: &[(&str, &OnionService)]) -> String {
-    let one = |(name, service): &(&str, &OnionService)| {
-        let address = &service.hostname;
-        format!("[[service.remote]]\nname = \"{name}\"\naddress = \"{address}\"\n")
+/// Returns the service's configuration with these instances, looked at every 5 s at the most.
+fn with_remotes(service: &Process, remotes: &[(&str, &OnionService)]) -> Config {
+    let table = |(name, remote): &(&str, &OnionService)| {
+        format!("[[service.remote]]\nname = '{name}'\naddress = '{}'\n", remote.hostname)
     };
-    names.iter().map(one).collect()
+    let tables = String::from_iter(remotes.iter().map(table));
+    service.config.clone().service(format!("remote_interval_min_s = 5\n{tables}"))
 }
 
-/// The instance of this name in the status.
-fn of_name<'a>(status: &'a Value, name: &str) -> &'a Value {
-    let instances = status["instances"].as_array().expect("a list");
-    instances.iter().find(|one| one["name"] == name).expect("it is configured")
+/// Returns the status of the instance with this name, or null.
+fn instance(service: &Process, name: &str) -> Value {
+    let main = service.main();
+    main["instances"].list().iter().find(|one| one["name"] == name).cloned().unwrap_or_default()
 }
 
-/// Wait until what is published has points of so many instances, and is on every HSDir; how long
-/// that took.
-fn published(service: &Service, instances: usize, seconds: u64) -> Duration {
+/// Waits until every HSDir has points of so many instances. Returns how long that took.
+#[track_caller]
+fn published(service: &Process, instances: usize, seconds: u64) -> Duration {
     let began = clock::now();
-    wait_until("the descriptors are out", seconds, || {
-        (named(&state_dir(service).join("admin.sock")) == Some(instances)).then_some(())
-    })
-    .unwrap_or_else(|error| panic!("{error}\n{:#}\n{}", service.service_status(), service.log()));
+    service.wait_until("the descriptors are out", seconds, || named(service) == Some(instances));
     clock::since(began)
 }
 
-/// Fetch as a client that has no descriptor yet until each of `texts` was served; every answer has
-/// to be one of them.
-fn reach(lab: &Lab, onion: &str, texts: &[&str]) {
+/// Fetches as a client that has no descriptor yet until each of `texts` was served. Every answer
+/// has to be one of them.
+#[track_caller]
+fn reach(lab: &Lab, service: &Process, texts: &[&str]) {
     let client = ArtiClient::start(lab);
-    let mut missing: Vec<&str> = texts.to_vec();
-    for turn in 0.. {
-        let answer = client.fetch(onion, "/page", arti_client::new_user());
-        let answer = answer.unwrap_or_else(|error| panic!("fetch {turn}, {missing:?}: {error}"));
-        let body = String::from_utf8(answer).expect("the page is text");
-        assert!(texts.contains(&body.as_str()), "{body}");
+    let mut missing = texts.to_vec();
+    // Each fetch has one chance in three for the last one: three in a million.
+    let has_all = (0..=80).any(|_| {
+        let body = service.expect(client.fetch(&service.onion, "/page", new_user()));
+        let body = String::from_utf8_lossy(&body);
+        assert!(texts.contains(&&*body), "{body}");
         missing.retain(|text| *text != body);
-        if missing.is_empty() {
-            return;
-        }
-        // Each turn has one chance in three for the last one: three in a million.
-        assert!(turn < 80, "never served: {missing:?}");
-    }
+        missing.is_empty()
+    });
+    assert!(has_all, "never served: {missing:?}");
 }
 
 #[test]
 fn remote_instances_serve_one_address_leave_when_they_die_and_come_back_with_new_points() {
-    let lab = Lab::shared(Size::Small).expect("a lab can be had");
-    let root = tempfile::tempdir().expect("a temporary directory can be made");
-    let spec =
-        Spec { instances: 1, backends: vec![page(&lab, root.path(), "here")], ..Spec::default() };
-    let service = Service::start(&lab, &spec);
-    let onion = service.onion.clone();
-    let first = instance(&lab, root.path(), &onion, "first");
-    let second = instance(&lab, root.path(), &onion, "second");
+    let lab = small_lab();
+    let service = Config::new().instances(1).backends([page(&lab, "here")]).start(&lab);
+    let [first, second] =
+        ["first", "second"].map(|text| remote_instance(&lab, &service.onion, page(&lab, text)));
 
-    let tables = remotes(&[("first", &first), ("second", &second)]);
-    let with_remotes = Spec {
-        service_lines: format!(
-            "remote_interval_min_s = {POLL_SECONDS}\nremote_interval_max_s = 20\n{tables}"
-        ),
-        ..spec
-    };
-    service.configure(&lab, &with_remotes);
-    service.signal(Signal::SIGHUP);
+    let remotes = [("first", &first), ("second", &second)];
+    service.reload(&with_remotes(&service, &remotes).service("remote_interval_max_s = 20"));
     published(&service, 3, 180);
-    let status = service.service_status();
-    assert!(status["summary"].as_str().is_some_and(|text| text.contains("3/3")), "{status:#}");
-    for (name, instance) in [("first", &first), ("second", &second)] {
-        let one = of_name(&status, name);
-        assert_eq!((&one["engine"], &one["state"]), (&"remote".into(), &"serving".into()));
-        assert_eq!(one["address"], instance.hostname.as_str());
+    assert_has(service.main()["summary"].text(), &["3/3"]);
+    for (name, remote) in remotes {
+        let one = instance(&service, name);
+        assert_eq!([&one["engine"], &one["state"]], ["remote", "serving"]);
+        assert_eq!(one["address"], remote.hostname);
         assert!(one["streams_total"].is_null() && one["core"].is_null(), "{one:#}");
     }
-    reach(&lab, &onion, &["here", "first", "second"]);
+    reach(&lab, &service, &["here", "first", "second"]);
 
-    let client = lab.client("remotes").expect("a client starts");
+    let client = new_client(&lab, "remotes");
     // Killed: HSDirs still have its descriptor.
-    let pid = nix::unistd::Pid::from_raw(i32::try_from(first.pid).expect("pids are small"));
-    nix::sys::signal::kill(pid, Signal::SIGKILL).expect("it runs");
-    // So that relays tell each other at once which points are gone.
-    let _stirring = client.stirring(lab.relays()).expect("tor answers");
+    send_signal(first.pid, Signal::SIGKILL);
+    let _stirring = stir(&lab, &client);
     let took = published(&service, 2, 60);
     eprintln!("a killed remote instance was out of every descriptor after {took:?}");
-    let status = service.service_status();
-    let one = of_name(&status, "first");
-    assert_eq!(one["state"], "failed");
-    assert!(one["reason"].as_str().is_some_and(|text| text.contains("gone")), "{one:#}");
-    reach(&lab, &onion, &["here", "second"]);
+    let (killed, before) = (instance(&service, "first"), instance(&service, "second"));
+    assert_eq!(killed["state"], "failed");
+    assert_has(killed["reason"].text(), &["gone"]);
+    reach(&lab, &service, &["here", "second"]);
 
     // Back, with new points; the other one has new points without having been away for long.
-    let before = of_name(&status, "second")["changed_at"].clone();
-    lab.restart_onion_service(&first).expect("it starts again");
+    lab.restart_onion_service(&first).expect("tor starts again");
     published(&service, 3, 120);
-    lab.restart_onion_service(&second).expect("it starts again");
-    wait_until("the new points are found", 120, || {
-        let status = service.service_status();
-        let one = of_name(&status, "second");
-        let found = one["state"] == "serving" && one["changed_at"] != before;
-        (found && one["intro_points"] == 3).then_some(())
-    })
-    .expect("they are found");
+    lab.restart_onion_service(&second).expect("tor starts again");
+    service.wait_until("the new points are found", 120, || {
+        let one = instance(&service, "second");
+        let has_changed = one["changed_at"] != before["changed_at"];
+        has_changed && one["state"] == "serving" && one["intro_points"] == 3
+    });
     published(&service, 3, 60);
-    reach(&lab, &onion, &["here", "first", "second"]);
+    reach(&lab, &service, &["here", "first", "second"]);
 }
 
 /// Whether this tor has warned of an introduction that it cannot decrypt.
 fn has_warned(instance: &OnionService) -> bool {
-    let log = std::fs::read_to_string(instance.hs_dir.with_file_name("notice.log"));
-    log.expect("tor has a log").contains("Could not get valid INTRO2 keys")
+    kit::read(instance.hs_dir.with_file_name("notice.log")).contains("not get valid INTRO2 keys")
 }
 
 #[test]
 fn an_instance_that_does_not_answer_for_the_address_is_left_out_until_it_is_mended() {
-    let lab = Lab::shared(Size::Small).expect("a lab can be had");
-    let root = tempfile::tempdir().expect("a temporary directory can be made");
-    let spec =
-        Spec { instances: 1, backends: vec![page(&lab, root.path(), "here")], ..Spec::default() };
-    let service = Service::start(&lab, &spec);
-    let onion = service.onion.clone();
-    let right = instance(&lab, root.path(), &onion, "right");
-    let ports = vec![(80, page(&lab, root.path(), "plain"))];
-    let plain = OnionServiceSpec { extra: String::new(), ..OnionServiceSpec::instance(ports) };
-    let plain = lab.onion_service(&plain).expect("tor starts");
-    let astray = instance(&lab, root.path(), &right.hostname, "astray");
+    let lab = small_lab();
+    let service = Config::new().instances(1).backends([page(&lab, "here")]).start(&lab);
+    let right = remote_instance(&lab, &service.onion, page(&lab, "right"));
+    let plain = c_tor(&lab, page(&lab, "plain"), "");
+    let astray = remote_instance(&lab, &right.hostname, page(&lab, "astray"));
 
-    let tables = remotes(&[("right", &right), ("plain", &plain), ("astray", &astray)]);
-    let service_lines = format!("remote_interval_min_s = {POLL_SECONDS}\n{tables}");
-    service.configure(&lab, &Spec { service_lines, ..spec });
-    service.signal(Signal::SIGHUP);
-    let is_blamed = |one: &Value| {
+    let remotes = [("right", &right), ("plain", &plain), ("astray", &astray)];
+    service.reload(&with_remotes(&service, &remotes));
+    let is_blamed = |name| {
+        let one = instance(&service, name);
         let reason = one["reason"].as_str().unwrap_or_default();
         one["intro_points"] == 0 && reason.contains("OnionBalanceInstance 1")
     };
-    wait_until("both are blamed", 240, || {
-        let status = service.service_status();
-        let instances = status["instances"].as_array().expect("a list").iter();
-        let wrong = instances.filter(|one| one["name"] == "plain" || one["name"] == "astray");
-        (wrong.filter(|one| is_blamed(one)).count() == 2).then_some(())
-    })
-    .unwrap_or_else(|error| panic!("{error}\n{:#}\n{}", service.service_status(), service.log()));
-    assert_eq!(of_name(&service.service_status(), "plain")["state"], "failed");
-    assert_eq!(service.log().matches("no client can use the remote instance").count(), 2);
+    service.wait_until("both are blamed", 240, || is_blamed("plain") && is_blamed("astray"));
+    assert_eq!(instance(&service, "plain")["state"], "failed");
+    assert_eq!(service.logged("no client can use the remote instance"), 2);
     published(&service, 2, 120);
-    reach(&lab, &onion, &["here", "right"]);
+    reach(&lab, &service, &["here", "right"]);
     assert!(has_warned(&plain) && has_warned(&astray));
-    assert!(!has_warned(&right), "probes cause no warning");
+    assert!(!has_warned(&right), "a look at the points causes no warning");
 
-    let ob_config = format!("MasterOnionAddress {onion}\n");
-    std::fs::write(astray.hs_dir.join("ob_config"), ob_config).expect("it is writable");
-    lab.restart_onion_service(&astray).expect("it starts again");
+    kit::write(astray.hs_dir.join("ob_config"), format!("MasterOnionAddress {}\n", service.onion));
+    lab.restart_onion_service(&astray).expect("tor starts again");
     published(&service, 3, 180);
-    reach(&lab, &onion, &["here", "right", "astray"]);
+    reach(&lab, &service, &["here", "right", "astray"]);
 }

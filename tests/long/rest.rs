@@ -3,12 +3,10 @@
 //!
 //! The test compares counts and no times, so it can run beside any other work.
 
-use std::time::Duration;
-
+use kit::{Config, Json as _, Lab, LabOptions, Process, pause};
 use rustbalance_lab::measure::{links, wake_ups};
-use rustbalance_lab::{Lab, LabOptions};
-use rustbalance_types::clock;
-use support::service::{Service, Spec};
+
+use crate::common::{new_client, own_lab, secs};
 
 /// The time is cut into spans of so many minutes. The first one sets the level.
 const SPAN_MINUTES: usize = 5;
@@ -24,21 +22,17 @@ struct RestLevel {
     links: u64,
 }
 
-fn measure_span(lab: &Lab, service: &Service) -> RestLevel {
+fn measure_span(lab: &Lab, service: &Process) -> RestLevel {
     let minutes = [(); SPAN_MINUTES].map(|()| {
         let before = wake_ups(service.pid());
-        let begun = clock::now();
-        while let Some(left) = Duration::from_secs(60).checked_sub(clock::since(begun)) {
-            std::thread::park_timeout(left);
-        }
+        pause(secs(60));
         RestLevel {
             wake_ups_per_second: wake_ups(service.pid()).saturating_sub(before) / 60,
-            tasks: service.status()["tasks"].as_u64().expect("a number"),
+            tasks: service.status()["tasks"].number(),
             links: links(service.pid(), lab.relays()).len() as u64,
         }
     });
-    let median =
-        |count: fn(RestLevel) -> u64| *minutes.map(count).select_nth_unstable(SPAN_MINUTES / 2).1;
+    let median = |count: fn(RestLevel) -> u64| kit::median(minutes.map(count)).expect("minutes");
     RestLevel {
         wake_ups_per_second: median(|minute| minute.wake_ups_per_second),
         tasks: median(|minute| minute.tasks),
@@ -48,8 +42,8 @@ fn measure_span(lab: &Lab, service: &Service) -> RestLevel {
 
 #[test]
 fn wake_ups_tasks_and_links_stay_level_for_eighty_minutes() {
-    let lab = Lab::start(LabOptions::hourly()).expect("a lab can be had");
-    let service = Service::start(&lab, &Spec::default());
+    let lab = own_lab(LabOptions::hourly());
+    let service = Config::new().start(&lab);
     let first = measure_span(&lab, &service);
     println!("until minute {SPAN_MINUTES}: {first:?}");
     assert!((1..50).contains(&first.wake_ups_per_second), "{first:?}");
@@ -61,7 +55,5 @@ fn wake_ups_tasks_and_links_stay_level_for_eighty_minutes() {
             && (1..=first.links).contains(&now.links);
         assert!(is_level, "{now:?} after {first:?}\n{}", service.log());
     }
-    let client = lab.client("late").expect("a client starts");
-    let page = client.fetch_fresh(&service.onion, 80, "/");
-    page.unwrap_or_else(|error| panic!("{error:#}\n{}", service.log()));
+    service.serves(&new_client(&lab, "late"));
 }

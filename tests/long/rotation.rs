@@ -7,14 +7,10 @@
 //! the remote instance, and RustBalance asks it for the new ones.
 
 use std::collections::BTreeSet;
-use std::path::Path;
-use std::time::Duration;
 
-use nix::sys::signal::Signal;
-use rustbalance_lab::{Lab, OnionServiceSpec, Size};
-use rustbalance_types::clock;
-use support::daemon;
-use support::service::{Service, Spec, ctor_table};
+use kit::{Config, Json as _, Lab, Process, Request, Tally, clock};
+
+use crate::common::{loses_at_most, new_client, remote_instance, small_lab, website, with_remote};
 
 /// Longer than two periods of 8 minutes.
 const SECONDS: u64 = 20 * 60;
@@ -23,27 +19,17 @@ const SECONDS_MAX: u64 = 36 * 60;
 /// Values that have to be seen, so that one follows another twice.
 const SHARED_RANDOMS: usize = 3;
 
-/// One in so many requests may fail where C tor serves, too: between tor's closing of an instance's
-/// points and the next descriptor, a client may know only the closed ones.
-const CTOR_SERVES: usize = 100;
+/// The percentage of requests that may fail where C tor serves, too: between tor's closing of an
+/// instance's points and the next descriptor, a client may know only the closed ones.
+const CTOR_LOSES_PERCENT: usize = 1;
 
-/// A service with two daemons and an instance elsewhere. `root` has what lasts as long.
-fn with_ctor(lab: &Lab, root: &Path) -> Service {
-    let port_lines = ctor_table(lab, root, 2);
-    let mut spec = Spec { instances: 1, port_lines, ..Spec::default() };
-    let service = Service::start(lab, &spec);
-    std::fs::write(root.join("index.html"), "elsewhere").expect("the directory is writable");
-    let nginx = lab.nginx(root).expect("nginx starts");
-    let elsewhere = OnionServiceSpec::instance(vec![(80, nginx.address.to_string())]);
-    let elsewhere = lab.balanced_service(&elsewhere, &service.onion).expect("it starts");
-    spec.service_lines = format!(
-        "remote_interval_min_s = 5\nremote_interval_max_s = 20\n[[service.remote]]\naddress = \
-         \"{}\"\n",
-        elsewhere.hostname
-    );
-    service.configure(lab, &spec);
-    service.signal(Signal::SIGHUP);
-    daemon::all_serve(&service, 4);
+/// Starts a service with two daemons and an instance elsewhere.
+fn with_ctor(lab: &Lab) -> Process {
+    let service = Config::new().instances(1).daemons(lab, 2).start(lab);
+    let nginx = website(lab, &[("index.html", b"elsewhere")]);
+    let elsewhere = remote_instance(lab, &service.onion, nginx.address);
+    service.reload(&with_remote(&service.config, &elsewhere));
+    support::daemon::all_serve(&service, 4);
     service
 }
 
@@ -55,38 +41,28 @@ fn shared_random(consensus: &str, which: &str) -> Option<String> {
 
 #[test]
 fn two_rotations_of_period_and_shared_random_value_without_a_failed_request() {
-    let lab = Lab::shared(Size::Small).expect("a lab can be had");
-    let client = lab.client("rotation").expect("a client starts");
-    let service = Service::start(&lab, &Spec::default());
-    let root = tempfile::tempdir().expect("a temporary directory can be made");
-    let mixed = with_ctor(&lab, root.path());
-    let mut mixed_failed = Vec::new();
+    let lab = small_lab();
+    let client = new_client(&lab, "rotation");
+    let service = Config::new().start(&lab);
+    let mixed = with_ctor(&lab);
     let started = clock::now();
-    let (mut periods, mut revisions) = (BTreeSet::new(), BTreeSet::new());
-    let (mut fetched, mut failed) = (0_usize, Vec::new());
-    let mut randoms: Vec<String> = Vec::new();
-    let (least, most) = (Duration::from_secs(SECONDS), Duration::from_secs(SECONDS_MAX));
-    let goes_on = |randoms: &[String]| match clock::since(started) {
-        elapsed if elapsed < least => true,
-        elapsed => randoms.len() < SHARED_RANDOMS && elapsed < most,
+    let seconds = || clock::since(started).as_secs();
+    let visit = |service: &Process| {
+        Request::timed(clock::now(), || client.fetch_fresh(&service.onion, 80, "/").map(drop))
     };
-    while goes_on(&randoms) {
-        fetched += 1;
-        if let Err(error) = client.fetch_fresh(&service.onion, 80, "/") {
-            failed.push(format!("after {} s: {error:#}", clock::since(started).as_secs()));
-        }
-        if let Err(error) = client.fetch_fresh(&mixed.onion, 80, "/") {
-            mixed_failed.push(format!("after {} s: {error:#}", clock::since(started).as_secs()));
-        }
-        let status = service.service_status();
-        for one in status["descriptors"].as_array().expect("a list") {
-            periods.extend(one["period"].as_u64());
-            revisions.extend(one["revision"].as_u64());
-        }
+    let (mut periods, mut revisions) = (BTreeSet::new(), BTreeSet::new());
+    let (mut visits, mut mixed_visits) = (Tally::default(), Tally::default());
+    let mut randoms: Vec<String> = Vec::new();
+    while seconds() < if randoms.len() < SHARED_RANDOMS { SECONDS_MAX } else { SECONDS } {
+        visits.0.push(visit(&service));
+        mixed_visits.0.push(visit(&mixed));
+        let descriptors = &service.main()["descriptors"];
+        periods.extend(descriptors.each("period"));
+        revisions.extend(descriptors.each("revision"));
         let consensus = lab.consensus().expect("a directory answers");
         let current = shared_random(&consensus, "shared-rand-current-value ");
         if let Some(current) = current.filter(|current| randoms.last() != Some(current)) {
-            println!("after {} s: a shared random value", clock::since(started).as_secs());
+            println!("after {} s: a shared random value", seconds());
             if let Some(last) = randoms.last() {
                 let previous = shared_random(&consensus, "shared-rand-previous-value ");
                 assert_eq!(previous.as_ref(), Some(last), "one follows another");
@@ -97,22 +73,13 @@ fn two_rotations_of_period_and_shared_random_value_without_a_failed_request() {
     assert!(periods.len() >= 4, "two rotations show four periods or more: {periods:?}");
     assert!(revisions.len() >= 4, "{revisions:?}");
     assert!(randoms.len() >= SHARED_RANDOMS, "{randoms:?}");
-    assert!(fetched > 200, "{fetched}");
-    let streams: Vec<u64> = mixed.service_status()["instances"]
-        .as_array()
-        .map(|all| all.iter().filter_map(|one| one["streams_total"].as_u64()).collect())
-        .unwrap_or_default();
-    println!(
-        "with C tor: {} of {fetched} failed, streams by instance {streams:?}: {mixed_failed:?}",
-        mixed_failed.len()
-    );
-    println!("{fetched} requests, periods {periods:?}, {} shared random values", randoms.len());
-    assert!(
-        failed.is_empty(),
-        "{} of {fetched} failed: {failed:?}\n{}",
-        failed.len(),
-        service.log()
-    );
-    assert!(mixed_failed.len() * CTOR_SERVES <= fetched, "{}", mixed.log());
+    assert!(visits.len() > 200, "{visits}");
+    let instances = mixed.main()["instances"].take();
+    let streams = instances.list().iter().filter_map(|one| one["streams_total"].as_u64());
+    let streams = Vec::from_iter(streams);
+    println!("with C tor: streams by instance {streams:?}; {mixed_visits}");
+    println!("periods {periods:?}, {} shared random values; {visits}", randoms.len());
+    assert_eq!(visits.lost(), 0, "{}", service.log());
+    assert!(loses_at_most(&mixed_visits, CTOR_LOSES_PERCENT), "{}", mixed.log());
     assert!(streams[1..].iter().sum::<u64>() > 0, "no daemon was met: {streams:?}");
 }

@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use rustbalance_lab::{Lab, LabOptions, Size, wait_until};
-use rustbalance_types::clock;
-use support::service::{Service, Spec, echo, reaches, sum_of_instances};
+use kit::{Config, Json as _, assert_lacks, clock, echo, pause, reaches};
 
+use crate::common::{full, new_client, own_lab, secs};
 use crate::padding::{UNPADDED_MS, silences};
 
 /// Five times as long as a relay waits, and longer than arti keeps a link without a circuit.
@@ -16,24 +15,15 @@ const POINTS: u64 = 9;
 
 #[test]
 fn points_outlast_five_minutes_without_a_client_on_links_without_padding() {
-    let options = LabOptions { size: Size::Full, quiet: true, ..LabOptions::default() };
-    let lab = Lab::start(options).expect("a lab can be had");
-    let turbo_lines = "[single_onion]\nenabled = true\nlocation_is_public = true\n\
-        [hydra]\nstandby = 1\n[log]\nlevel = \"info,rustbalance_onion::point_manager=debug\"";
-    let spec = Spec {
-        instances: 3,
-        backends: vec![echo()],
-        turbo_lines: turbo_lines.to_owned(),
-        ..Spec::default()
-    };
-    let service = Service::start(&lab, &spec);
-    let points = || sum_of_instances(&service.service_status(), "intro_points");
-    wait_until("all points are up", 60, || (points() == POINTS).then_some(())).expect("they are");
+    let lab = own_lab(full());
+    let config = Config::new().instances(3).backends([echo()]).single_onion();
+    let config = config.set("log.level", "info,rustbalance_onion::point_manager=debug");
+    let service = config.with("hydra.standby = 1").start(&lab);
+    let points = || service.main()["instances"].sum("intro_points");
+    service.wait_until("all points are up", 60, || points() == POINTS);
+    let relays = || service.main()["roulette"]["relays_today"].number();
+    let relays_before = relays();
 
-    let relays = || service.service_status()["roulette"]["relays_today"].as_u64();
-    let relays_before = relays().expect("the status counts the relays of points");
-
-    let (_never, clock) = std::sync::mpsc::sync_channel::<()>(1);
     let begun = clock::now();
     let mut samples = 0;
     let mut silent_samples: BTreeMap<String, u32> = BTreeMap::new();
@@ -42,13 +32,11 @@ fn points_outlast_five_minutes_without_a_client_on_links_without_padding() {
         for (link, ms) in silences(&service) {
             *silent_samples.entry(link).or_default() += u32::from(ms > UNPADDED_MS);
         }
-        let log = service.log();
-        assert!(!log.contains("has lost its circuit"), "after {:?}\n{log}", clock::since(begun));
-        let _ = clock.recv_timeout(Duration::from_secs(2));
+        assert_lacks(&service.log(), &["has lost its circuit"]);
+        pause(secs(2));
     }
-    let status = service.status();
-    assert_eq!((points(), relays()), (POINTS, Some(relays_before)), "{status}");
-    assert_eq!(sum_of_instances(&service.service_status(), "introductions_total"), 0);
+    assert_eq!((points(), relays()), (POINTS, relays_before), "{}", service.status());
+    assert_eq!(service.main()["instances"].sum("introductions_total"), 0);
 
     let open = silences(&service);
     // A link with keepalives alone counts as silent at two in five moments.
@@ -59,7 +47,6 @@ fn points_outlast_five_minutes_without_a_client_on_links_without_padding() {
     // In a network of 16 relays, some points share the link of a guard or a directory cache.
     assert!((1..open.len()).contains(&padded), "{silent_samples:?} of {samples}");
 
-    let client = lab.client("late").expect("a client starts");
-    let is_served = || reaches(&client, &service.onion).then_some(());
-    wait_until("a client is served", 120, is_served).expect("the points answer");
+    let client = new_client(&lab, "late");
+    service.wait_until("a client is served", 120, || reaches(&client, &service.onion));
 }

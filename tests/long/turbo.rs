@@ -1,16 +1,16 @@
 //! The number of instances changes again and again under load: no request fails for it, nothing is
 //! cut, and nothing of what has gone is left.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use nix::sys::signal::Signal;
-use rustbalance_lab::client::{random_file, sha256};
-use rustbalance_lab::{Lab, Size, measure, wait_until};
-use rustbalance_types::clock;
-use support::instances::{data_threads, order, serves_with, turbo};
-use support::recovery::Fetched;
-use support::service::{Service, Spec, sum_of_instances};
-use support::upgrading::{GIVEN_UP, LoggedClient};
+use kit::{Config, Json as _, Process, Visitors, clock, pause};
+use rustbalance_lab::measure;
+use support::descriptors::serves_with;
+use support::spread::{data_threads, user_of_each_instance};
+use support::upgrading::{GIVEN_UP, LoggedClient, unexcused};
+
+use crate::common::{at_once, full_lab, new_client, random_bytes, secs, start_again, website};
 
 /// Changes under load.
 const CHANGES: usize = 20;
@@ -25,104 +25,81 @@ const QUIET: Duration = Duration::from_secs(180);
 const GROWTH_BYTES_MAX: u64 = 16 << 20;
 
 /// The process's resident memory in bytes, and the circuits of clients that are open.
-fn memory_and_circuits(service: &Service) -> (u64, u64) {
-    let circuits = sum_of_instances(&service.service_status(), "rendezvous_open");
-    (measure::rss_bytes(service.pid()), circuits)
+fn memory_and_circuits(service: &Process) -> (u64, u64) {
+    (measure::rss_bytes(service.pid()), service.main()["instances"].sum("rendezvous_open"))
 }
 
 #[test]
 fn twenty_changes_under_load_lose_no_request_and_leave_nothing_behind() {
-    let lab = Lab::shared(Size::Full).expect("a lab can be had");
+    let lab = full_lab();
     let tor = LoggedClient::start(&lab, "turbo", SHORT_CIRCUITS);
-    let service = Service::start(&lab, &Spec { instances: 1, ..Spec::default() });
-    let ((), quiet) = Fetched::during(&tor.client, &service.onion, || {
-        let over = clock::now() + QUIET;
-        let passed = || (clock::now() >= over).then_some(());
-        wait_until("a while without a change", QUIET.as_secs() + 60, passed).expect("time passes");
-    });
+    let client = tor.client.clone().with_timeout(secs(60));
+    let service = Config::new().instances(1).start(&lab);
+    let visitors = Visitors::fetching(&client, &service.onion);
+    pause(QUIET);
+    let quiet = visitors.finish();
     let mut held = vec![memory_and_circuits(&service)];
-    eprintln!("without changes: {} requests, {:#?}", quiet.count, quiet.failed);
-    let given_up_before = tor.count(GIVEN_UP);
-    let (took, fetched) = Fetched::during(&tor.client, &service.onion, || {
-        let begun = clock::now();
-        for change in 0..CHANGES {
-            let instances = if change % 2 == 0 { 4 } else { 1 };
-            order(&service, &["set", &instances.to_string()]);
-            serves_with(&service, instances);
-            held.push(memory_and_circuits(&service));
-        }
-        clock::since(begun)
-    });
-    let count = fetched.count;
-    eprintln!("{CHANGES} changes in {took:.0?}, {count} requests; bytes and circuits: {held:?}");
+    eprintln!("without changes: {quiet}");
+
+    let (given_up_before, begun) = (tor.count(GIVEN_UP), clock::now());
+    let visitors = Visitors::fetching(&client, &service.onion);
+    for instances in [4, 1].into_iter().cycle().take(CHANGES) {
+        service.ask(format!("turbo set {instances}"));
+        serves_with(&service, instances);
+        held.push(memory_and_circuits(&service));
+    }
+    eprintln!("{CHANGES} changes in {:.0?}; bytes and circuits: {held:?}", clock::since(begun));
+    let visits = visitors.finish();
     // The changes last almost as long as one of the lab's time periods. At the start of a period,
     // C tor's client may give up a request: see `upgrading`.
     let given_up = tor.count(GIVEN_UP) - given_up_before;
-    eprintln!("{} failed, {given_up} given up by the client", fetched.failed.len());
+    eprintln!("{given_up} given up by the client; {visits}");
     // As many failures as without a change are not caused by the changes.
-    assert!(fetched.unexcused(given_up) <= quiet.failed.len(), "{fetched:#?}\n{}", service.log());
+    assert!(unexcused(&visits, given_up) <= quiet.lost(), "{}", service.log());
     // Threads stay only for links that other cores use.
-    wait_until("threads without a link have ended", 300, || {
-        let status = service.status();
-        let links = status["links"].as_array()?.clone();
-        let mut needed: Vec<_> = links.iter().filter_map(|link| link["core"].as_u64()).collect();
-        needed.extend(status["services"][0]["instances"][0]["core"].as_u64());
-        needed.sort_unstable();
-        needed.dedup();
-        (data_threads(&service).len() <= needed.len()).then_some(())
-    })
-    .unwrap_or_else(|error| panic!("{error}: {:#}", service.status()));
+    service.wait_for("threads without a link have ended", 300, |status| {
+        let users = status["links"].list().iter().chain([&status["services"][0]["instances"][0]]);
+        let needed = BTreeSet::from_iter(users.filter_map(|user| user["core"].as_u64()));
+        data_threads(&service).len() <= needed.len()
+    });
     let (first, last) = (held[0].0, held[held.len() - 1].0);
     assert!(last <= first + GROWTH_BYTES_MAX, "memory grows: {held:?}");
 }
 
 #[test]
 fn a_process_that_is_killed_in_the_middle_of_a_change_comes_back_with_the_last_choice() {
-    let lab = Lab::shared(Size::Full).expect("a lab can be had");
-    let spec = Spec { instances: 1, ..Spec::default() };
-    let mut service = Service::start(&lab, &spec);
+    let lab = full_lab();
+    let mut service = Config::new().instances(1).start(&lab);
     for instances in [4, 2, 3, 1] {
-        order(&service, &["set", &instances.to_string(), "--no-wait"]);
-        service.signal(Signal::SIGKILL);
-        service.wait(10);
-        let dir = service.take_dir();
-        service = Service::start_in(&lab, &spec, dir);
+        service.ask(format!("turbo set {instances} --no-wait"));
+        service.kill();
+        start_again(&lab, &mut service);
         serves_with(&service, instances);
         assert_eq!(data_threads(&service).len(), instances);
         // Another one each time: a client asks an HSDir no second time within seconds.
-        let client = lab.client(&format!("killed-{instances}")).expect("a client starts");
-        client.fetch_fresh(&service.onion, 80, "/").expect("it is served");
+        service.serves(&new_client(&lab, "after-the-kill"));
     }
-    assert!(turbo(&service, &["status"]).status.success());
+    service.ask("turbo status");
 }
 
 #[test]
 fn downloads_on_every_instance_go_on_while_all_but_one_leave() {
-    let lab = Lab::shared(Size::Full).expect("a lab can be had");
-    let client = lab.client("downloads").expect("a client starts");
-    let root = tempfile::tempdir().expect("a temporary directory can be made");
-    let expected = random_file(root.path(), "body", BODY_BYTES).expect("it can be written");
-    let nginx = lab.nginx(root.path()).expect("nginx starts");
-    let backends = vec![nginx.address.to_string()];
-    let service = Service::start(&lab, &Spec { instances: 4, backends, ..Spec::default() });
-    let users = support::spread::user_of_each_instance(&lab, &client, &service);
+    let lab = full_lab();
+    let client = new_client(&lab, "downloads");
+    let body = random_bytes(BODY_BYTES);
+    let nginx = website(&lab, &[("body", &body)]);
+    let service = Config::new().instances(4).backends([nginx.address]).start(&lab);
+    let users = user_of_each_instance(&lab, &client, &service);
+    let patient = client.with_timeout(secs(900));
+    let download = |user: String| {
+        let response = service.expect(patient.fetch(&service.onion, 80, "/body", &user));
+        assert!(response.body == body, "another body has arrived");
+    };
     std::thread::scope(|scope| {
-        let fetch = |user| {
-            let patient = client.clone().with_timeout(Duration::from_secs(900));
-            patient.fetch(&service.onion, 80, "/body", user)
-        };
-        let downloads: Vec<_> = users.iter().map(|user| scope.spawn(move || fetch(user))).collect();
-        wait_until("every instance has a stream", 120, || {
-            let main = service.service_status();
-            let instances = main["instances"].as_array()?.clone();
-            instances.iter().all(|one| one["streams_open"].as_u64() > Some(0)).then_some(())
-        })
-        .unwrap_or_else(|error| panic!("{error}: {:#}", service.status()));
-        order(&service, &["set", "1"]);
+        scope.spawn(|| at_once(users, download));
+        let have_streams = || !service.counts("streams_open").contains(&0);
+        service.wait_until("every instance has a stream", 120, have_streams);
+        service.ask("turbo set 1");
         serves_with(&service, 1);
-        for download in downloads {
-            let response = download.join().expect("no panic").expect("it ends well");
-            assert_eq!(sha256(&response.body), expected);
-        }
     });
 }

@@ -11,6 +11,8 @@ use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
+use kit::Answer;
+
 /// Makes the copy and holds it. `$0` and `$1` are directories that are seen there as well, which
 /// may be other file systems.
 const HOLD: &str = r#"
@@ -37,15 +39,6 @@ echo "$base"
 exec chroot "$root" bash -c "cat; true"
 "#;
 
-/// What a command said.
-#[derive(Debug)]
-pub struct Answer {
-    /// Its exit code.
-    pub code: Option<i32>,
-    /// Standard output and standard error.
-    pub text: String,
-}
-
 /// The copy. Everything in it ends when this is dropped.
 pub struct Machine {
     /// Holds the namespaces.
@@ -65,7 +58,7 @@ impl Machine {
         let mut holder = Command::new("unshare")
             .args(["--mount", "--net", "--pid", "--fork", "--kill-child"])
             .args(["--propagation", "private", "bash", "-c", HOLD])
-            .arg(rustbalance_lab::repository())
+            .arg(kit::repository())
             .arg(shared)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -86,26 +79,17 @@ impl Machine {
         Ok(Machine { holder, first, base: base.trim().to_owned() })
     }
 
-    /// Run a command of bash there, as root, with nothing to read.
+    /// Runs a command of bash there, as root, with nothing to read. All its output is in `out`.
     pub fn run(&self, command: &str) -> Answer {
-        let output = Command::new("nsenter")
-            .args(["--target", &self.first.to_string()])
-            .args(["--mount", "--net", "--pid", "--root", "--wd", "env", "--ignore-environment"])
-            .args(["PATH=/usr/sbin:/usr/bin:/sbin:/bin", "HOME=/tmp", "LANG=C.UTF-8"])
-            .args(["CARGO_TARGET_DIR=/tmp/target", "DEBIAN_FRONTEND=noninteractive"])
-            .args(["bash", "-c", &format!("exec 2>&1\n{command}")])
-            .stdin(Stdio::null())
-            .output()
-            .expect("there is nsenter, beside unshare");
-        let text = String::from_utf8_lossy(&output.stdout).into_owned();
-        Answer { code: output.status.code(), text }
-    }
-
-    /// [`Machine::run`], of a command that has to succeed; returns what it said.
-    pub fn does(&self, command: &str) -> String {
-        let answer = self.run(command);
-        assert_eq!(answer.code, Some(0), "{command}\n{}", answer.text);
-        answer.text
+        Answer::of(
+            Command::new("nsenter")
+                .args(["--target", &self.first.to_string()])
+                .args("--mount --net --pid --root --wd env --ignore-environment".split(' '))
+                .args(["PATH=/usr/sbin:/usr/bin:/sbin:/bin", "HOME=/tmp", "LANG=C.UTF-8"])
+                .args(["CARGO_TARGET_DIR=/tmp/target", "DEBIAN_FRONTEND=noninteractive"])
+                .args(["bash", "-c", &format!("exec 2>&1\n{command}")])
+                .stdin(Stdio::null()),
+        )
     }
 }
 

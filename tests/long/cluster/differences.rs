@@ -1,79 +1,60 @@
 //! The manual's steps for changing the configuration of all nodes, and what the status says
 //! meanwhile.
 
-use std::process::Command;
+use kit::cluster::{Cluster, Keys, agreed, all};
+use kit::manual::recipe;
+use kit::{Json as _, Process};
 
-use nix::sys::signal::Signal;
-use rustbalance_lab::{Lab, Size};
-use support::manual::recipe;
-use support::nodes::{Keys, Node, agreed, cluster};
-use support::service::state_dir;
-
-const PAGE: &str = "docs/tasks/cluster.md";
-
-fn reload(lab: &Lab, node: &Node) {
-    node.service.configure(lab, &node.spec);
-    node.service.signal(Signal::SIGHUP);
-}
+use crate::common::{full_lab, new_client, website};
 
 /// Waits until every node names the difference, or until none has any.
-fn wait_for_difference(nodes: &[Node], words: Option<&str>) {
-    let knows = |node: &Node| {
-        let members = node.cluster().map(|cluster| cluster["members"].clone()).unwrap_or_default();
-        let mut reasons =
-            members.as_array().into_iter().flatten().filter_map(|one| one["reason"].as_str());
+fn wait_for_difference(nodes: &[Process], words: Option<&str>) {
+    all(nodes, &format!("all say {words:?}"), |node| {
+        let cluster = node.cluster();
+        let members = cluster["members"].as_array().into_iter().flatten();
+        let mut reasons = members.filter_map(|one| one["reason"].as_str());
         match words {
             Some(words) => reasons.any(|reason| reason.contains(words)),
-            None => reasons.next().is_none() && node.service.service_status()["state"] == "ready",
+            None => reasons.next().is_none() && node.main()["state"] == "ready",
         }
-    };
-    agreed(nodes, &format!("all say {words:?}"), || nodes.iter().all(knows).then_some(()));
+    });
 }
 
 #[test]
 fn a_port_a_backend_and_a_service_are_added_node_by_node() {
-    let lab = Lab::shared(Size::Full).expect("a lab can be had");
-    let (mut nodes, _kept) = cluster(&lab, 3, Keys::Granted);
-    let root = tempfile::tempdir().expect("a temporary directory can be made");
-    std::fs::write(root.path().join("page"), "Hello").expect("a file can be written");
-    let nginx = lab.nginx(root.path()).expect("nginx starts");
-    let backend = nginx.address.to_string();
+    let lab = full_lab();
+    let nodes = Cluster::start(&lab, 3, Keys::Granted);
+    let backend = website(&lab, &[("page", b"Hello")]).address.to_string();
+    let port = "[[service.port]]\nvirtual = 81\nhello = true";
+    let changed = |node: &Process| node.config.clone().backends([&backend]).service(port);
 
-    for at in 0..3 {
-        nodes[at].spec.backends = vec![backend.clone()];
-        nodes[at].spec.port_lines = "[[service.port]]\nvirtual = 81\nhello = true".to_owned();
-        reload(&lab, &nodes[at]);
+    for (at, node) in nodes.iter().enumerate() {
+        node.reload(&changed(node));
         wait_for_difference(&nodes, (at < 2).then_some("it lacks port 81"));
-        let main = nodes[0].service.service_status();
+        let main = nodes[0].main();
         assert_eq!(main["state"], if at < 2 { "degraded" } else { "ready" }, "{main}");
     }
-    let client = lab.client("second-day").expect("a client starts");
-    let onion = &nodes[0].service.onion;
-    assert_eq!(client.fetch_fresh(onion, 80, "/page").expect("it is served").body, b"Hello");
+    let client = new_client(&lab, "second-day");
+    let page_of = |onion: &str| nodes[0].expect(client.fetch_fresh(onion, 80, "/page")).body;
+    assert_eq!(page_of(&nodes[0].onion), b"Hello");
 
-    let table = recipe(PAGE, "Adding a service", &[("127.0.0.1:8081", &backend)]);
-    let mut key_new = Command::new(support::binary());
-    key_new.args(["key", "new"]).arg(state_dir(&nodes[0].service).join("shop.key"));
-    assert!(key_new.status().expect("the binary was built").success());
-    nodes[0].spec.turbo_lines += &table;
-    reload(&lab, &nodes[0]);
+    let page = "docs/tasks/cluster.md";
+    let table = recipe(page, "Adding a service", &[("127.0.0.1:8081", &backend)]);
+    nodes[0].place.rustbalance("key new state/shop.key").ok();
+    nodes[0].reload(&changed(&nodes[0]).with(&table));
     wait_for_difference(&nodes, Some("it lacks service"));
-    for at in 1..3 {
-        nodes[at].spec.turbo_lines += &table;
-        reload(&lab, &nodes[at]);
-        agreed(&nodes, "it waits for the key", || {
-            nodes[at].cluster()?["services_without_keys"].get(0).map(drop)
+    for node in &nodes[1..] {
+        node.reload(&changed(node).with(&table));
+        agreed(&nodes, "the node waits for the key", || {
+            !node.cluster()["services_without_keys"][0].is_null()
         });
-        let identity = nodes[at].order(&["identity"]);
-        let ticket = nodes[0].order(&["ticket", "--grant", "master", "--for", identity.trim()]);
-        nodes[at].order(&["join", ticket.trim()]);
+        node.expect(nodes[0].try_admit(node, "--grant master"));
     }
     wait_for_difference(&nodes, None);
-    let added = |node: &Node| node.service.status()["services"][1].clone();
-    let onion = added(&nodes[0])["onion"].as_str().expect("it has an address").to_owned();
-    agreed(&nodes, "all serve one address", || {
-        let serves = |node: &Node| added(node)["onion"] == onion && added(node)["state"] == "ready";
-        nodes.iter().all(serves).then_some(())
+    let added = |node: &Process| node.status()["services"][1].take();
+    let onion = added(&nodes[0])["onion"].take();
+    all(&nodes, "all serve one address", |node| {
+        added(node)["onion"] == onion && added(node)["state"] == "ready"
     });
-    assert_eq!(client.fetch_fresh(&onion, 80, "/page").expect("it is served").body, b"Hello");
+    assert_eq!(page_of(onion.text()), b"Hello");
 }

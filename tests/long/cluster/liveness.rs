@@ -5,22 +5,18 @@
 mod backends;
 mod evictions;
 
-use std::cell::Cell;
 use std::net::SocketAddr;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
-use nix::sched::{CloneFlags, unshare};
-use nix::sys::signal::Signal;
-use rustbalance_lab::open_loop::{OpenLoop, Request, fetch_page};
-use rustbalance_lab::{Client, Lab, LabOptions, Size, wait_until};
-use rustbalance_types::clock;
-use support::far::far;
-use support::nodes::{Keys, NAMES, Node, agreed, cluster_by, named, taken};
-use support::service::Spec;
+use kit::cluster::{Cluster, Keys, agreed, named, taken};
+use kit::{
+    Client, Config, Found, Lab, LabOptions, Place, Program, Request, Signal, Tally, Value, clock,
+    fetch_page, pause,
+};
 
-use super::leads;
 use super::partition::{between, between_ports, drop_packets, sent_by};
+use super::{has_role, leads, logs, publisher};
+use crate::common::{new_client, own_lab, own_network, pattern_backend_at, secs, visitors};
 
 /// The tables that `cluster init` writes.
 pub(super) const TUTORIAL: &str =
@@ -32,55 +28,54 @@ const RECOVERY_SECONDS_MAX: u64 = 240;
 
 /// A cluster under Roulette, with a private network of its own.
 struct DrawnCluster {
-    nodes: Vec<Node>,
+    nodes: Cluster,
     /// The indexes of the published nodes.
     drawn: Vec<usize>,
     /// The web server of all nodes.
     backend: SocketAddr,
     onion: String,
-    _key: tempfile::TempDir,
+    _web_server: Program,
     lab: Lab,
 }
 
 impl DrawnCluster {
     /// Returns `None` if the test cannot have a network of its own.
-    fn start(count: usize, more: &dyn Fn(SocketAddr) -> Spec) -> Option<DrawnCluster> {
-        if let Err(refused) = unshare(CloneFlags::CLONE_NEWNET) {
-            rustbalance_lab::skipped(format!("no namespaces: {refused}"));
-            return None;
-        }
-        let up = Command::new("ip").args(["link", "set", "lo", "up"]).status();
-        assert!(up.expect("iproute2 is installed").success());
-        let options = LabOptions { size: Size::Full, quiet: true, ..LabOptions::hourly() };
-        let lab = Lab::start(options).expect("loopback is up");
-        let backend = support::free_address();
-        let pattern = lab.pattern_backend().expect("the lab has room for its socket");
-        let mut forward = lab.command("socat");
-        forward.args([&format!("TCP-LISTEN:{},bind=127.0.0.1,fork", backend.port()), &pattern]);
-        lab.spawn_logged(&mut forward).expect("socat is installed");
-        let backends = vec![vec![backend.to_string()]; count];
-        let (nodes, key) = cluster_by(&lab, &backends, Keys::Granted, &|listen| {
-            let spec = more(listen);
-            // With a line, even an empty one, the node does not get the tests' quick checks.
-            let port_lines = spec.port_lines + "\n";
-            Spec { turbo_lines: spec.turbo_lines + TUTORIAL, port_lines, ..spec }
+    fn start(
+        count: usize,
+        change: impl Fn(usize, SocketAddr, Config) -> Config,
+    ) -> Option<DrawnCluster> {
+        own_network()?;
+        let lab = own_lab(LabOptions::hourly());
+        let backend = kit::free_address();
+        let _web_server = pattern_backend_at(&lab, backend.port());
+        let nodes = Cluster::start_with(&lab, count, Keys::Granted, |number, listen, config| {
+            change(number, listen, config.backends([backend]).with(TUTORIAL))
         });
-        let onion = nodes[0].service.onion.clone();
-        let mut cluster = DrawnCluster { nodes, drawn: Vec::new(), backend, onion, _key: key, lab };
+        let onion = nodes[0].onion.clone();
+        let mut cluster = DrawnCluster { nodes, drawn: vec![], backend, onion, _web_server, lab };
         cluster.draw();
         Some(cluster)
     }
 
     fn of(count: usize) -> Option<DrawnCluster> {
-        DrawnCluster::start(count, &|_| Spec::default())
+        DrawnCluster::start(count, |_, _, config| config)
     }
 
     fn draw(&mut self) {
         let count = self.nodes.len();
-        self.nodes[0].order(&["roulette", "off"]);
+        self.nodes[0].ask("cluster roulette off");
         named(&self.nodes, count - 1);
-        self.nodes[0].order(&["roulette", "calm"]);
+        self.nodes[0].ask("cluster roulette calm");
         self.drawn = named(&self.nodes, count / 2);
+    }
+
+    /// Draws until `is_wanted` holds, as it does for every third draw.
+    fn draw_until(&mut self, is_wanted: impl Fn(&DrawnCluster) -> bool) {
+        let end = clock::now() + secs(300);
+        while !is_wanted(self) {
+            assert!(clock::now() < end, "the wanted node is never drawn");
+            self.draw();
+        }
     }
 
     fn standbys(&self) -> Vec<usize> {
@@ -88,22 +83,23 @@ impl DrawnCluster {
     }
 
     fn newcomer(&self) -> Client {
-        self.lab.client("visitor").expect("a client starts").with_timeout(2 * NEWCOMER_PAUSE)
+        new_client(&self.lab, "visitor").with_timeout(2 * NEWCOMER_PAUSE)
+    }
+
+    #[track_caller]
+    fn wait_until<F: Found>(&self, what: &str, seconds: u64, mut is: impl FnMut() -> F) {
+        kit::cluster::expect(&self.nodes, kit::wait_until(what, seconds, || is().found()));
     }
 
     /// Returns a client that has the descriptor of the last draw.
     fn returning_client(&self) -> Client {
+        let points = 3 * self.drawn.len() as u64;
         agreed(&self.nodes, "the HSDirs have the draw", || {
-            let publisher = self.nodes.iter().find(|node| node.publishes())?;
-            let is_whole = |descriptor: &serde_json::Value| {
-                descriptor["intro_points"].as_u64() <= Some(3 * self.drawn.len() as u64)
-            };
-            publisher.uploaded()?.iter().all(is_whole).then_some(())
+            let is_whole = |descriptor: &Value| descriptor["intro_points"].as_u64() <= Some(points);
+            publisher(&self.nodes)?.uploaded()?.iter().all(is_whole).then_some(())
         });
         let introductions = || -> u64 {
-            let status = |node: &usize| self.nodes[*node].service.service_status();
-            let counts = self.drawn.iter().map(status);
-            counts.filter_map(|main| main["instances"][0]["introductions_total"].as_u64()).sum()
+            self.drawn.iter().map(|node| self.nodes[*node].counts("introductions_total")[0]).sum()
         };
         agreed(&self.nodes, "a client comes to a drawn node", || {
             let (client, before) = (self.newcomer(), introductions());
@@ -114,33 +110,25 @@ impl DrawnCluster {
 
     fn cut_power(&self, dead: &[usize]) {
         drop_packets(&Vec::from_iter(dead.iter().map(|node| sent_by(&self.nodes[*node]))));
-        dead.iter().for_each(|node| self.nodes[*node].service.signal(Signal::SIGSTOP));
-    }
-
-    fn logs(&self) -> String {
-        let log = |(node, name): (&Node, &str)| format!("--- {name}\n{}", node.service.log());
-        self.nodes.iter().zip(NAMES).map(log).collect()
+        dead.iter().for_each(|node| self.nodes[*node].signal(Signal::SIGSTOP));
     }
 
     /// Causes a `fault` under visitors, and waits until both kinds are served for half a minute.
     /// Returns how many were lost.
     fn recovers_from(&self, fault: impl FnOnce()) -> usize {
-        let load = OpenLoop::start(&[self.returning_client()], &self.onion, 1);
+        let load = visitors(&self.returning_client(), &self.onion, 1);
         let began = clock::now();
-        let (mut new, mut returning) = (Vec::new(), Vec::new());
-        let lost_until = |requests: &[Request]| {
-            let lost = requests.iter().filter(|request| request.result.is_err());
-            lost.map(|request| request.begun).max().unwrap_or(began)
-        };
-        let is_served = |requests: &[Request]| {
-            let since = lost_until(requests) + 3 * NEWCOMER_PAUSE;
-            requests.iter().any(|request| request.begun >= since)
+        let (mut new, mut returning) = (Tally::default(), Tally::default());
+        let lost_until = |all: &Tally| all.failures().map(|one| one.begun).max().unwrap_or(began);
+        let is_served = |all: &Tally| {
+            let since = lost_until(all) + 3 * NEWCOMER_PAUSE;
+            all.iter().any(|one| one.begun >= since)
         };
         fault();
         let recovered = std::thread::scope(|scope| {
             let mut visitors = Vec::new();
             let mut due: Instant = began;
-            wait_until("visitors are served again", RECOVERY_SECONDS_MAX, || {
+            kit::wait_until("visitors are served again", RECOVERY_SECONDS_MAX, || {
                 if clock::now() >= due {
                     due += NEWCOMER_PAUSE;
                     visitors.push(scope.spawn(|| {
@@ -149,58 +137,46 @@ impl DrawnCluster {
                     }));
                 }
                 let ended = visitors.extract_if(.., |visitor| visitor.is_finished());
-                new.extend(ended.map(|visitor| visitor.join().expect("no visitor panics")));
-                returning.extend(load.take_ended());
+                new.0.extend(ended.map(|visitor| visitor.join().expect("no visitor panics")));
+                returning.0.extend(load.take_ended().0);
                 (is_served(&new) && is_served(&returning)).then_some(())
             })
         });
-        returning.extend(load.finish());
-        let mut all_lost = 0;
-        for (kind, requests) in [("new", &new), ("returning", &returning)] {
-            let lost = requests.iter().filter(|request| request.result.is_err()).count();
-            let served = requests.iter().filter(|request| request.begun >= lost_until(requests));
-            let again =
-                served.filter(|request| request.result.is_ok()).map(|first| first.ended).min();
-            let after = again.map(|at| at - began);
-            println!("{kind}: {lost} of {} lost; served again after {after:.0?}", requests.len());
-            all_lost += lost;
+        returning.0.extend(load.finish().0);
+        for (kind, all) in [("new", &new), ("returning", &returning)] {
+            let served = all.iter().filter(|one| one.result.is_ok());
+            let again = served.filter(|one| one.begun >= lost_until(all)).map(|one| one.ended);
+            println!("{kind}: served again after {:.0?}; {all}", again.min().map(|at| at - began));
         }
-        recovered.unwrap_or_else(|error| panic!("{error}\n{}", self.logs()));
-        all_lost
+        kit::cluster::expect(&self.nodes, recovered);
+        new.lost() + returning.lost()
     }
 }
 
 #[test]
 fn the_drawn_leader_of_three_distant_nodes_loses_its_power() {
-    let distant = |listen| {
-        let turbo_lines = format!("advertise = \"{}\"\n", far(listen, Duration::from_millis(75)));
-        Spec { turbo_lines, ..Spec::default() }
+    let distant = |_, listen, config: Config| {
+        config.set("cluster.advertise", support::far::far(listen, Duration::from_millis(75)))
     };
-    let Some(mut cluster) = DrawnCluster::start(3, &distant) else { return };
-    let is_leader_drawn = wait_until("the leader is drawn", 300, || {
-        leads(&cluster.nodes[cluster.drawn[0]]).then_some(()).or_else(|| {
-            cluster.draw();
-            None
-        })
-    });
-    is_leader_drawn.expect("every third draw is the leader");
+    let Some(mut cluster) = DrawnCluster::start(3, distant) else { return };
+    cluster.draw_until(|cluster| leads(&cluster.nodes[cluster.drawn[0]]));
     cluster.recovers_from(|| cluster.cut_power(&cluster.drawn));
-    assert!(cluster.nodes[cluster.standbys()[0]].order(&["status"]).contains("a round trip to it"));
+    let status = cluster.nodes[cluster.standbys()[0]].ask("cluster status");
+    kit::assert_has(&status, &["a round trip to it"]);
 }
 
 #[test]
 fn the_three_drawn_nodes_of_seven_freeze() {
     let Some(cluster) = DrawnCluster::of(7) else { return };
-    let freeze = |node: &usize| cluster.nodes[*node].service.signal(Signal::SIGSTOP);
+    let freeze = |node: &usize| cluster.nodes[*node].signal(Signal::SIGSTOP);
     cluster.recovers_from(|| cluster.drawn.iter().for_each(freeze));
 }
 
 #[test]
 fn a_planned_stop_of_the_drawn_node_loses_no_visitor() {
     let Some(cluster) = DrawnCluster::of(3) else { return };
-    let lost =
-        cluster.recovers_from(|| cluster.nodes[cluster.drawn[0]].service.signal(Signal::SIGTERM));
-    assert_eq!(lost, 0, "{}", cluster.logs());
+    let lost = cluster.recovers_from(|| cluster.nodes[cluster.drawn[0]].signal(Signal::SIGTERM));
+    assert_eq!(lost, 0, "{}", logs(&cluster.nodes));
 }
 
 /// Cuts the drawn node and the web server off from the others. Returns how many visitors were lost.
@@ -219,11 +195,11 @@ fn the_drawn_node_is_cut_off_together_with_the_only_web_server() {
 
 #[test]
 fn a_majority_whose_checks_fail_leaves_the_node_with_the_only_web_server_alone() {
-    let checked = |_| Spec { port_lines: "[service.port.check]".to_owned(), ..Spec::default() };
-    let Some(cluster) = DrawnCluster::start(3, &checked) else { return };
+    let checked = |_, _, config: Config| config.port("check = {}");
+    let Some(cluster) = DrawnCluster::start(3, checked) else { return };
     let lost = cut_off_with_the_web_server(&cluster);
-    let has_closed = |node: &usize| cluster.nodes[*node].service.log().contains("of absent node");
-    assert!(lost == 0 && !cluster.standbys().iter().any(has_closed), "{}", cluster.logs());
+    let has_closed = |node: &usize| cluster.nodes[*node].logged("of absent node") > 0;
+    assert!(lost == 0 && !cluster.standbys().iter().any(has_closed), "{}", logs(&cluster.nodes));
 }
 
 #[test]
@@ -236,19 +212,11 @@ fn two_of_three_nodes_lose_their_power() {
 /// earlier node outlive the power cut of the drawn third one.
 fn mixed_cluster_recovers(earlier: &[usize], dead: usize) {
     let Some(binary) = super::mixed::old_binary() else { return };
-    let started = Cell::new(0);
-    let spec = |_| {
-        let node = started.replace(started.get() + 1);
-        Spec { binary: earlier.contains(&node).then(|| binary.clone()), ..Spec::default() }
+    let mixed = |node, _, config: Config| {
+        if earlier.contains(&node) { config.binary(&binary) } else { config }
     };
-    let Some(mut cluster) = DrawnCluster::start(3, &spec) else { return };
-    let is_drawn = wait_until("the node is drawn", 300, || {
-        (cluster.drawn == [dead]).then_some(()).or_else(|| {
-            cluster.draw();
-            None
-        })
-    });
-    is_drawn.expect("every third draw is that node");
+    let Some(mut cluster) = DrawnCluster::start(3, mixed) else { return };
+    cluster.draw_until(|cluster| cluster.drawn == [dead]);
     cluster.recovers_from(|| cluster.cut_power(&[dead]));
 }
 
@@ -264,25 +232,21 @@ fn a_leader_of_an_earlier_release_replaces_a_node_of_this_one() {
 
 #[test]
 fn a_standby_that_is_cut_off_does_not_displace_a_node_that_only_answers_no_one() {
-    let place = tempfile::tempdir().expect("a temporary directory can be made");
-    let flag = |listen: SocketAddr| place.path().join(listen.port().to_string());
-    let silent = |listen| Spec {
-        fault: Some(format!("silent:{}", flag(listen).display())),
-        ..Spec::default()
-    };
-    let Some(cluster) = DrawnCluster::start(3, &silent) else { return };
+    let flags = Place::new();
+    let flag = |node: usize| flags.name(&node.to_string());
+    let silent = |node, _, config: Config| config.fault(format!("silent:{}", flag(node)));
+    let Some(cluster) = DrawnCluster::start(3, silent) else { return };
     let _client = cluster.returning_client();
     let (owner, standbys) = (cluster.drawn[0], cluster.standbys());
     let nodes = &cluster.nodes;
-    let port = super::partition::port(&nodes[owner]);
-    std::fs::write(flag(([127, 0, 0, 1], port).into()), "").expect("a file can be written");
+    kit::write(flag(owner), "");
     drop_packets(&between_ports(nodes, &between(&[&[owner, standbys[1]], &[standbys[0]]])));
     let lone = &nodes[standbys[0]];
-    agreed(nodes, "it is alone", || (lone.cluster()?["role"] == "island").then_some(()));
+    agreed(nodes, "the standby is alone", || has_role(lone, "island"));
     let before = taken(lone);
-    let has_contested = || lone.service.log().contains("has taken its point back").then_some(());
-    wait_until("it contests a point", RECOVERY_SECONDS_MAX, has_contested)
-        .unwrap_or_else(|error| panic!("{error}\n{}", cluster.logs()));
-    support::rough::last_for(60);
-    assert_eq!(taken(lone), before, "{}", cluster.logs());
+    cluster.wait_until("the standby contests a point", RECOVERY_SECONDS_MAX, || {
+        lone.logged("has taken its point back") > 0
+    });
+    pause(secs(60));
+    assert_eq!(taken(lone), before, "{}", logs(nodes));
 }

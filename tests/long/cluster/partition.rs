@@ -1,42 +1,43 @@
 //! Partitions of a cluster, made with nftables, and what each side uploads in one.
 
-use std::io::Write as _;
-use std::process::{Command, Stdio};
+use std::net::SocketAddr;
 use std::time::Duration;
 
-use rustbalance_cluster::limits::CLUSTER_LEASE_MS;
-use rustbalance_lab::wait_until;
-use rustbalance_types::clock;
-use support::nodes::{Node, taken};
+use kit::cluster::{GROUPS, NAMES, taken};
+use kit::{Process, clock, pause};
 
-/// From a cut until a publisher without a majority has counted its last upload: its lease, and as
-/// much again for a busy machine.
-const LAPSE: Duration = Duration::from_millis(2 * CLUSTER_LEASE_MS);
+use super::logs;
+use crate::common::{secs, shell};
 
-/// The port at which other nodes reach this one.
-pub(crate) fn port(node: &Node) -> u16 {
-    let mut lines = node.spec.turbo_lines.lines();
-    let listen = lines.find_map(|line| line.strip_prefix("listen = \"127.0.0.1:"));
-    listen.and_then(|rest| rest.trim_end_matches('"').parse().ok()).expect("it has one")
+/// From a cut until a publisher without a majority has counted its last upload: its lease
+/// (`CLUSTER_LEASE_MS`), and as much again for a busy machine.
+const LAPSE: Duration = secs(4);
+
+/// Returns a key of a node's table `[cluster]`.
+fn setting(node: &Process, key: &str) -> String {
+    let tables: toml::Table = node.config.to_string().parse().expect("a configuration is TOML");
+    tables["cluster"][key].as_str().expect("every node has the key").to_owned()
 }
 
-/// Let no packet through from the first node of each pair to the port of the second. Takes the
-/// place of what was said before.
-pub(crate) fn cut(nodes: &[Node], pairs: &[(usize, usize)]) {
+/// Lets no packet through from the first node of each pair to the port of the second. Replaces the
+/// earlier rules.
+pub(crate) fn cut(nodes: &[Process], pairs: &[(usize, usize)]) {
     drop_packets(&between_ports(nodes, pairs));
 }
 
 /// Returns the matches of nftables for the packets that [`cut`] drops.
-pub(crate) fn between_ports(nodes: &[Node], pairs: &[(usize, usize)]) -> Vec<String> {
+pub(crate) fn between_ports(nodes: &[Process], pairs: &[(usize, usize)]) -> Vec<String> {
     let rule = |(from, to): &(usize, usize)| {
-        format!("{} tcp dport {}", sent_by(&nodes[*from]), port(&nodes[*to]))
+        let listen: SocketAddr = setting(&nodes[*to], "listen").parse().expect("an address");
+        format!("{} tcp dport {}", sent_by(&nodes[*from]), listen.port())
     };
     pairs.iter().map(rule).collect()
 }
 
 /// Returns the match of nftables for all packets of a node.
-pub(crate) fn sent_by(node: &Node) -> String {
-    format!("meta skgid {}", node.spec.group.expect("root runs this"))
+pub(crate) fn sent_by(node: &Process) -> String {
+    let number = NAMES.iter().position(|name| *name == setting(node, "name"));
+    format!("meta skgid {}", GROUPS as usize + number.expect("every node has one of the names"))
 }
 
 /// Drops the packets of these `matches`, and no others.
@@ -51,10 +52,7 @@ pub(crate) fn load_rules(kind: &str, rules: &str) {
         "table inet nodes\ndelete table inet nodes\ntable inet nodes {{\n chain out {{\n  type \
          {kind} hook output priority 0;\n{rules} }}\n}}\n"
     );
-    let mut nft = Command::new("nft");
-    let mut nft = nft.args(["-f", "-"]).stdin(Stdio::piped()).spawn().expect("nft is installed");
-    nft.stdin.take().expect("it is piped").write_all(rules.as_bytes()).expect("it reads");
-    assert!(nft.wait().expect("it is our child").success(), "{rules}");
+    shell(&format!("echo '{rules}' | nft -f -"));
 }
 
 /// All ways between nodes of different sides.
@@ -66,8 +64,8 @@ pub(crate) fn between(sides: &[&[usize]]) -> Vec<(usize, usize)> {
 }
 
 /// Descriptors that HSDirs have taken from each node.
-pub(crate) fn uploads(nodes: &[Node]) -> Vec<u64> {
-    nodes.iter().map(|node| taken(node).expect("it answers")).collect()
+pub(crate) fn uploads(nodes: &[Process]) -> Vec<u64> {
+    nodes.iter().map(|node| taken(node).expect("the node answers")).collect()
 }
 
 /// Part the nodes into these `sides`, and fail if more than one side publishes. `request` is made
@@ -77,7 +75,7 @@ pub(crate) fn uploads(nodes: &[Node]) -> Vec<u64> {
 /// A publisher keeps its right until its lease ends, and a round that it has begun goes on until
 /// then. So uploads of a side without a majority count only after [`LAPSE`].
 pub(crate) fn one_side_publishes(
-    nodes: &[Node],
+    nodes: &[Process],
     sides: &[&[usize]],
     seconds: u64,
     request: impl Fn(),
@@ -88,11 +86,10 @@ pub(crate) fn one_side_publishes(
     // On a thread of its own: a request may go on for longer than a lease.
     let at_lapse = std::thread::scope(|scope| {
         let at_lapse = scope.spawn(|| {
-            wait_until("leases have ended", 60, || (clock::since(begun) >= LAPSE).then_some(()))
-                .expect("time passes");
+            pause(LAPSE);
             uploads(nodes)
         });
-        while clock::since(begun) < LAPSE + Duration::from_secs(seconds) {
+        while clock::since(begun) < LAPSE + secs(seconds) {
             request();
         }
         at_lapse.join().expect("every node answers")
@@ -107,7 +104,7 @@ pub(crate) fn one_side_publishes(
     let counted: Vec<u64> = sides.iter().map(counted).collect();
     let early: Vec<u64> = sides.iter().map(|side| of(side, &at_cut, &at_lapse)).collect();
     println!("{sides:?}: {counted:?} uploads count; {early:?} in the first {LAPSE:?}");
-    let logs = || nodes.iter().map(|node| node.service.log()).collect::<String>();
-    assert!(counted.iter().filter(|count| **count > 0).count() <= 1, "{counted:?}\n{}", logs());
+    let publishing = counted.iter().filter(|count| **count > 0).count();
+    assert!(publishing <= 1, "{counted:?}\n{}", logs(nodes));
     counted
 }

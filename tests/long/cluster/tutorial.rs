@@ -3,16 +3,13 @@
 pub(crate) mod container;
 
 use std::collections::BTreeMap;
-use std::process::Command;
 
-use container::Container;
-use nix::sched::{CloneFlags, unshare};
-use rustbalance_lab::open_loop::{OpenLoop, fetch_page};
-use rustbalance_lab::{Lab, LabOptions, Size, skipped, wait_until};
-use serde_json::Value;
-use support::manual::recipe;
+use kit::manual::recipe;
+use kit::{Json as _, Lab, Value, fetch_page};
 
-const CONFIG: &str = "etc/rustbalance/rustbalance.toml";
+use self::container::{CONFIG, Container};
+use crate::common::{full, new_client, offer, own_lab, pattern_backend_at, shell, visitors};
+
 const KEY: &str = "var/lib/rustbalance/main.key";
 
 /// Proves that at most ten commands and no edit lead from a running service to three nodes with
@@ -21,37 +18,30 @@ const KEY: &str = "var/lib/rustbalance/main.key";
 /// recipes replace a lost node, and restore the backup.
 #[test]
 fn ten_commands_make_a_cluster_and_lose_no_visitor() {
-    let prepare = || -> std::io::Result<Vec<Container>> {
-        unshare(CloneFlags::CLONE_NEWNET)?;
-        ["a", "b", "c"].into_iter().map(Container::new).collect()
-    };
-    let mut machines = match prepare() {
-        Ok(machines) => machines,
-        Err(refused) => return skipped(format!("no namespaces or no cgroup: {refused}")),
-    };
-    let script = "ip link set lo up; for n in 1 2 3; do ip address add 10.0.0.$n/32 dev lo; done";
-    assert!(Command::new("sh").args(["-ec", script]).status().expect("sh runs").success());
-    let options = LabOptions { size: Size::Full, quiet: true, ..LabOptions::default() };
-    let lab = Lab::start(options).expect("loopback is up");
-    let client = lab.client("visitors").expect("a client starts");
+    let Some(machines) = Container::in_own_network(["a", "b", "c"]) else { return };
+    let mut machines = Vec::from(machines);
+    shell("for n in 1 2 3; do ip address add 10.0.0.$n/32 dev lo; done");
+    let lab = own_lab(full());
+    let client = new_client(&lab, "visitors");
     (1..).zip(&mut machines).for_each(|(number, machine)| install(&lab, machine, number));
-    let onion = start_service(&lab, &machines[0]);
+    // The service with which the tutorial begins.
+    let _web_server = pattern_backend_at(&lab, 8080);
+    machines[0].does(&format!("sed -i '/^hello/d; s/^# backends/backends/' {CONFIG}"));
+    machines[0].does("systemctl enable --now rustbalance");
+    let onion = machines[0].status()["services"][0]["onion"].text().to_owned();
     let plain_key = std::fs::read(machines[0].path(KEY)).expect("the service has made its key");
     fetch_page(&client, &onion).expect("the service runs");
 
     let page = include_str!("../../../docs/tutorials/cluster.md");
     let (setup, recovery) = page.split_once("## After all nodes were down").expect("a heading");
-    let load = OpenLoop::start(std::slice::from_ref(&client), &onion, 1);
+    let load = visitors(&client, &onion, 1);
     let typed = type_commands(setup, &machines);
     assert!(typed.len() <= 10, "{typed:?}");
     wait_for_cluster(&machines);
-    let enough = load.offered() + 45;
-    wait_until("more visitors come", 120, || (load.offered() >= enough).then_some(()))
-        .expect("one comes each second");
-    let requests = load.finish();
-    let lost: Vec<_> = requests.iter().filter(|request| request.result.is_err()).collect();
-    println!("{} commands; {} of {} visitors lost", typed.len(), lost.len(), requests.len());
-    assert!(lost.is_empty(), "{lost:?}");
+    offer(&load, 45, 120);
+    let visits = load.finish();
+    println!("{} commands; {visits}", typed.len());
+    assert_eq!(visits.lost(), 0);
 
     let init = typed.iter().find(|line| line.contains(" init ")).expect("a has founded it");
     machines[0].does(init);
@@ -68,8 +58,7 @@ fn ten_commands_make_a_cluster_and_lose_no_visitor() {
     });
     type_commands(recovery, &machines);
     wait_for_cluster(&machines);
-    let newcomer = lab.client("newcomer").expect("a client starts");
-    fetch_page(&newcomer, &onion).expect("the cluster serves again");
+    fetch_page(&new_client(&lab, "newcomer"), &onion).expect("the cluster serves again");
 
     replace_lost_node(&lab, &mut machines);
     restore_backup(&lab, machines, &onion);
@@ -88,30 +77,17 @@ fn restore_backup(lab: &Lab, lost: Vec<Container>, onion: &str) {
     drop(lost);
     let mut machines = [Container::new("a").expect("the name is free again")];
     install(lab, &mut machines[0], 1);
-    std::fs::write(machines[0].path("backup.tar"), backup).expect("there is room");
+    kit::write(machines[0].path("backup.tar"), backup);
     type_commands(&recipe("docs/runbooks/lost-node.md", "When all nodes are lost", &[]), &machines);
     wait_for_all(&machines, "serve", |status| status["services"][0]["state"] == "ready");
-    let client = lab.client("restored").expect("a client starts");
-    fetch_page(&client, onion).expect("the address is back");
+    fetch_page(&new_client(lab, "restored"), onion).expect("the address is back");
 }
 
 /// Boots a fresh machine, and gives it the lab's tables.
 fn install(lab: &Lab, machine: &mut Container, number: u8) {
     machine.boot(lab);
-    let mut text = std::fs::read_to_string(machine.path(CONFIG)).expect("the package has it");
-    text += &format!("[turbo]\ninstances = 1\nsource_addresses = ['127.0.1.{number}']\n");
-    std::fs::write(machine.path(CONFIG), text + &lab.arti_toml()).expect("there is room");
-}
-
-/// Starts the service with which the tutorial begins, and returns its onion address.
-fn start_service(lab: &Lab, machine: &Container) -> String {
-    let backend = lab.pattern_backend().expect("the lab has room for its socket");
-    let mut forward = lab.command("socat");
-    forward.args(["TCP-LISTEN:8080,bind=127.0.0.1,fork", &backend]);
-    lab.spawn_logged(&mut forward).expect("socat is installed");
-    machine.does(&format!("sed -i '/^hello/d; s/^# backends/backends/' {CONFIG}"));
-    machine.does("systemctl enable --now rustbalance");
-    status(machine)["services"][0]["onion"].as_str().expect("it runs").to_owned()
+    let turbo = format!("[turbo]\ninstances = 1\nsource_addresses = ['127.0.1.{number}']\n");
+    machine.append(CONFIG, &(turbo + &lab.arti_toml()));
 }
 
 /// Types each command of `text` on the machine of its prompt, and returns the commands. Where the
@@ -136,15 +112,9 @@ fn type_commands(text: &str, machines: &[Container]) -> Vec<String> {
     typed
 }
 
-fn status(machine: &Container) -> Value {
-    let socket = machine.path("var/lib/rustbalance/admin.sock");
-    rustbalance_admin::client::status_of_any_version(&socket).unwrap_or_default()
-}
-
 fn wait_for_all(machines: &[Container], what: &str, condition: impl Fn(&Value) -> bool) {
     for machine in machines {
-        wait_until(&format!("all nodes {what}"), 180, || condition(&status(machine)).then_some(()))
-            .unwrap_or_else(|error| panic!("{error}\n{}", status(machine)));
+        machine.wait_until(&format!("all nodes {what}"), 180, || condition(&machine.status()));
     }
 }
 
@@ -164,7 +134,7 @@ fn wait_for_cluster(machines: &[Container]) {
 
 /// Checks the configuration, that root owns nothing of the state, and that no file has `secret`.
 fn check_disk(machine: &Container, secret: &[u8]) {
-    let text = std::fs::read_to_string(machine.path(CONFIG)).expect("it was written");
+    let text = kit::read(machine.path(CONFIG));
     assert!(text.starts_with("# The onion service"), "{text}");
     let config: toml::Table = text.parse().expect("it is TOML");
     assert_eq!(config["cluster"]["hydra"]["mode"].as_str(), Some("auto"), "{text}");

@@ -1,65 +1,62 @@
 //! `scripts/install` on a copy of this machine.
 
-use super::released;
+use kit::{assert_has, assert_lacks};
 use support::machine::Machine;
 
-/// What the scripts write.
-const CONFIG: &str = "/etc/rustbalance/rustbalance.toml";
+use super::PACKAGE;
 
-/// Run one of the scripts, with `input` in its user's place.
-fn script(machine: &Machine, command: &str, input: &str) -> (Option<i32>, String) {
-    let scripts = concat!(env!("CARGO_MANIFEST_DIR"), "/scripts");
-    let answer = machine.run(&format!("printf '%s' '{input}' | {scripts}/{command}"));
-    (answer.code, answer.text)
+/// Runs `scripts/install` with `input` in its user's place, and asserts its exit code. Returns what
+/// it said, and the configuration after it.
+#[track_caller]
+fn install(machine: &Machine, arguments: &str, input: &str, code: i32) -> (String, String) {
+    let script = kit::repository().join("scripts/install");
+    let line = format!("printf '%s' '{input}' | {script:?} --package {:?} {arguments}", *PACKAGE);
+    let answer = machine.run(&line);
+    assert_eq!(answer.code, code, "{}", answer.out);
+    (answer.out, machine.run("cat /etc/rustbalance/rustbalance.toml").ok())
 }
 
-/// Have `nproc` and `lscpu` count so many cores, each with two threads.
+/// Has `nproc` and `lscpu` count so many cores, each with two threads.
 fn cores(machine: &Machine, number: u16) {
     let cpus = 2 * number;
-    machine.does(&format!("printf '#!/bin/sh\necho {cpus}\n' >/usr/bin/nproc"));
-    machine.does(&format!("printf '#!/bin/sh\nseq {number}; seq {number}\n' >/usr/bin/lscpu"));
+    machine.run(&format!("printf '#!/bin/sh\necho {cpus}\n' >/usr/bin/nproc")).ok();
+    machine.run(&format!("printf '#!/bin/sh\nseq {number}; seq {number}\n' >/usr/bin/lscpu")).ok();
 }
 
 #[test]
 fn the_installation_proposes_turbo_above_8_cores_and_keeps_what_was_changed() {
-    let machine = match Machine::new(env!("CARGO_TARGET_TMPDIR").as_ref()) {
+    let machine = match Machine::new(&kit::scratch()) {
         Ok(machine) => machine,
-        Err(error) => return rustbalance_lab::skipped(format!("no copy of this machine: {error}")),
+        Err(error) => return kit::skipped(format!("no copy of this machine: {error}")),
     };
-    let install = format!("install --package {}", released(".deb").display());
-    let config = || machine.does(&format!("cat {CONFIG}"));
 
     cores(&machine, 8);
-    let (code, said) = script(&machine, &format!("{install} --yes"), "");
-    assert_eq!((code, said.contains("Turbo")), (Some(0), false), "{said}");
-    assert!(said.contains("Nothing is started yet"), "{said}");
-    let shipped = config();
+    let (said, shipped) = install(&machine, "--yes", "", 0);
+    assert_lacks(&said, &["Turbo"]);
+    assert_has(&said, &["Nothing is started yet"]);
     assert!(!shipped.contains("[turbo]") && shipped.contains("hello = true"), "{shipped}");
-    assert_eq!(machine.does("find /etc/systemd -name 'rustbalance*'"), "", "nothing is enabled");
+    let enabled = machine.run("find /etc/systemd -name 'rustbalance*'").ok();
+    assert_eq!(enabled, "", "nothing is enabled");
 
     // There is no terminal: nothing is written, and it says what to do.
     cores(&machine, 16);
-    let (code, said) = script(&machine, &install, "");
-    assert_eq!((code, config()), (Some(64), shipped.clone()), "{said}");
-    assert!(said.contains("16 cores") && said.contains("--yes"), "{said}");
-    let (code, said) = script(&machine, &format!("{install} --backend nonsense --yes"), "");
-    assert_eq!((code, config()), (Some(78), shipped), "{said}");
+    let (said, config) = install(&machine, "", "", 64);
+    assert_eq!(config, shipped);
+    assert_has(&said, &["16 cores", "--yes"]);
+    assert_eq!(install(&machine, "--backend nonsense --yes", "", 78).1, shipped);
 
-    let (code, said) = script(&machine, &format!("{install} --backend 127.0.0.1:8080"), "\n");
-    assert_eq!(code, Some(0), "{said}");
-    assert!(said.contains("14 Tor instances"), "{said}");
-    let written = config();
+    let (said, written) = install(&machine, "--backend 127.0.0.1:8080", "\n", 0);
+    assert_has(&said, &["14 Tor instances"]);
     for line in ["instances = 14", "backends = [\"127.0.0.1:8080\"]"] {
         assert!(written.lines().any(|one| one == line), "{line}: {written}");
     }
     assert!(!written.contains("hello"), "{written}");
 
     // Once more, with another answer: what is there stays.
-    let (code, said) = script(&machine, &format!("{install} --backend 127.0.0.1:9090 --yes"), "");
-    assert_eq!((code, config()), (Some(0), written), "{said}");
-    assert!(said.contains("stays as it is") && said.contains("--backend was not used"), "{said}");
+    let (said, config) = install(&machine, "--backend 127.0.0.1:9090 --yes", "", 0);
+    assert_eq!(config, written);
+    assert_has(&said, &["stays as it is", "--backend was not used"]);
 
-    machine.does("dpkg --purge rustbalance");
-    let (code, said) = script(&machine, &install, "n\n");
-    assert_eq!((code, config().contains("enabled = false")), (Some(0), true), "{said}");
+    machine.run("dpkg --purge rustbalance").ok();
+    assert_has(&install(&machine, "", "n\n", 0).1, &["enabled = false"]);
 }

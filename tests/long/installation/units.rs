@@ -2,6 +2,8 @@
 
 use std::process::Command;
 
+use kit::{Answer, Place};
+
 use super::file;
 
 /// Highest rating of `systemd-analyze security` (0 to 10, 0 is the most confined) that is promised.
@@ -9,21 +11,14 @@ const EXPOSURE_MAX: f64 = 2.0;
 
 /// What `systemd-analyze security` says of a unit under this name: the rating, and the open points.
 fn analyzed(name: &str, text: &str) -> (f64, Vec<String>) {
-    let dir = tempfile::tempdir().expect("a temporary directory can be made");
-    let path = dir.path().join(name);
-    std::fs::write(&path, text).expect("it is writable");
-    let said = Command::new("systemd-analyze")
-        .args(["security", "--offline=true", "--no-pager"])
-        .arg(&path)
-        .env("LANG", "C.UTF-8")
-        .output()
-        .expect("systemd is installed: scripts/setup does it");
-    let text = String::from_utf8_lossy(&said.stdout);
+    let place = Place::new();
+    let mut analyze = Command::new("systemd-analyze");
+    analyze.args(["security", "--offline=true", "--no-pager"]).env("LANG", "C.UTF-8");
+    let Answer { out: text, err: error, .. } = Answer::of(analyze.arg(place.write(name, text)));
     let rating = text.lines().find_map(|line| {
         let words = line.split_once(&format!("for {name}: "))?.1;
         words.split_whitespace().next()?.parse().ok()
     });
-    let error = String::from_utf8_lossy(&said.stderr);
     let rating = rating.unwrap_or_else(|| panic!("no rating: {text}{error}"));
     let open = text.lines().filter_map(|line| line.strip_prefix('✗')?.split_whitespace().next());
     (rating, open.map(str::to_owned).collect())

@@ -5,13 +5,13 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use kit::{NO_NETWORK, Place, Process, Program};
 use support::client_hello::{self, ClientHello};
 use support::observer::Observer;
-use support::program::{NO_NETWORK, Place};
-use support::running::Process;
 
 use super::image::Image;
-use super::{made, run, unpacked_archive};
+use super::{made, unpacked_archive};
+use crate::common::run;
 
 const SERVICE: &str = "service = [{ name = 'main', port = [{ virtual = 80, hello = true }] }]";
 const RUN: [&str; 5] = ["run", "--config", "rustbalance.toml", "--state-dir", "state"];
@@ -30,7 +30,7 @@ exec chroot "$0" env --chdir=/mnt "$@"
 "#;
 
 /// A new Debian with its tor and our package.
-struct Debian(tempfile::TempDir);
+struct Debian(Place);
 
 /// What an observer sees of a new link.
 #[derive(Debug, PartialEq)]
@@ -42,12 +42,11 @@ struct Beginning {
 
 impl Debian {
     fn new(codename: &str) -> Debian {
-        let root = tempfile::tempdir().expect("a temporary directory can be made");
+        let (debian, place) = (Debian(Place::new()), Place::new());
         run(Command::new("mmdebstrap")
             .args(["--variant=essential", "--dpkgopt=force-unsafe-io"])
             .args(["--include=tor,openssl,systemd", codename])
-            .arg(root.path()));
-        let (debian, place) = (Debian(root), Place::new());
+            .arg(debian.0.path("root")));
         let version = run(debian.command(&place, "tor").arg("--version"));
         println!("{version}");
         assert!(version.starts_with("Tor version 0.4.9."), "our model is 0.4.9: {version}");
@@ -59,13 +58,13 @@ impl Debian {
 
     fn command(&self, place: &Place, program: &str) -> Command {
         let mut command = Command::new("unshare");
-        command.args(["--mount", "sh", "-ec", ENTER]).arg(self.0.path()).arg(program);
+        command.args(["--mount", "sh", "-ec", ENTER]).arg(self.0.path("root")).arg(program);
         command.current_dir(place.path(""));
         command
     }
 
     fn settings(&self) -> PathBuf {
-        self.0.path().join("etc/ssl/openssl.cnf")
+        self.0.path("root/etc/ssl/openssl.cnf")
     }
 
     /// Returns the lengths of the records after the ClientHello, on the first link to a relay that
@@ -74,53 +73,48 @@ impl Debian {
         // The relay's only authority never answers.
         let authority = TcpListener::bind("127.0.0.1:0").expect("loopback has ports");
         let authority = authority.local_addr().expect("the socket is bound");
-        let place = Place::new();
-        let mut relay = self.tor_with(
-            &place,
-            &format!(
-                "TestingTorNetwork 1\nDirAuthority none {authority} {}\nAddress 127.0.0.1\n\
-                 ORPort 127.0.0.1:auto\nPublishServerDescriptor 0\nExitRelay 0\n",
-                "A".repeat(40)
-            ),
-        );
-        let port = relay.wait_for("the relay listens", |relay| {
-            let log = relay.read("out");
+        let relay = self.tor_with(&format!(
+            "TestingTorNetwork 1\nDirAuthority none {authority} {}\nAddress 127.0.0.1\n\
+             ORPort 127.0.0.1:auto\nPublishServerDescriptor 0\nExitRelay 0\n",
+            "A".repeat(40)
+        ));
+        let port = relay.wait_until("the relay listens", 30, || {
+            let log = relay.out();
             Some(log.split_once("OR listener listening on port ")?.1.split_once('.')?.0.to_owned())
         });
         let observer = Observer::start();
         let _client = start(&format!("127.0.0.1:{port}"), &observer);
-        relay.wait_for("the client sends its VERSIONS cell", |_| {
+        relay.wait_until("the client sends its VERSIONS cell", 30, || {
             Some(observer.links().first()?.records.get(1..4)?.to_vec())
         })
     }
 
-    fn tor_with<'a>(&self, place: &'a Place, torrc: &str) -> Process<'a> {
-        let torrc = format!("DataDirectory state\nSocksPort 127.0.0.1:auto\n{torrc}");
-        std::fs::write(place.path("torrc"), torrc).expect("there is room");
+    fn tor_with(&self, torrc: &str) -> Process {
+        let place = Place::new();
+        place.write("torrc", format!("DataDirectory state\nSocksPort 127.0.0.1:auto\n{torrc}"));
         let arguments = ["-f", "torrc", "--defaults-torrc", "/dev/null"];
-        Process::begin(place, self.command(place, "tor").args(arguments))
+        Process::of(Program::start(self.command(&place, "tor").args(arguments)), &place)
     }
 
     fn beginning_of_tor(&self) -> Beginning {
-        let (first, second) = (Place::new(), Place::new());
-        let hello = client_hello::of_tor(&mut self.command(&first, "tor"), Path::new("state"));
+        let place = Place::new();
+        let hello = client_hello::of_tor(&mut self.command(&place, "tor"), Path::new("state"));
         let records = self.records(|relay, observer| {
-            let proxy = observer.torrc_line();
-            self.tor_with(&second, &format!("UseBridges 1\nBridge {relay}\n{proxy}"))
+            self.tor_with(&format!("UseBridges 1\nBridge {relay}\n{}", observer.torrc_line()))
         });
         Beginning { hello, records }
     }
 
     /// `ours` returns a command that runs the `rustbalance.toml` of a place.
     fn beginning_of(&self, ours: impl Fn(&Place) -> Command) -> Beginning {
-        let (first, second) = (Place::new(), Place::new());
-        let start = |place, arti: &str| {
-            Place::configure(place, &format!("{SERVICE}\n{arti}"));
-            Process::begin(place, &mut ours(place))
+        let start = |arti: &str| {
+            let place = Place::new();
+            place.configure(format!("{SERVICE}\n{arti}"));
+            Process::of(Program::start(&mut ours(&place)), &place)
         };
-        let hello = client_hello::record(|arti| start(&first, arti));
+        let hello = client_hello::record(start);
         let records = self.records(|relay, observer| {
-            start(&second, &(NO_NETWORK.replace("127.0.0.1:1", relay) + &observer.table()))
+            start(&(NO_NETWORK.replace("127.0.0.1:1", relay) + &observer.table()))
         });
         Beginning { hello, records }
     }
@@ -137,7 +131,7 @@ impl Debian {
         println!("{default:#?}");
         assert_eq!(self.beginning_of(package), default);
 
-        std::fs::write(self.settings(), OTHER_SETTINGS).expect("there is room");
+        kit::write(self.settings(), OTHER_SETTINGS);
         let changed = self.beginning_of_tor();
         assert_ne!(changed.hello, default.hello);
         assert_eq!(self.beginning_of(package), changed);
@@ -159,7 +153,7 @@ fn the_package_on_debian_13_and_the_archive_and_the_image_anywhere_begin_a_link_
     // On this machine, with a variable that names other settings.
     let archive = unpacked_archive();
     let of_the_archive = debian.beginning_of(|place| {
-        let mut command = Command::new(archive.path().join("rustbalance"));
+        let mut command = Command::new(archive.path("rustbalance"));
         command.args(RUN).current_dir(place.path("")).env("OPENSSL_CONF", debian.settings());
         command
     });
@@ -170,12 +164,11 @@ fn the_package_on_debian_13_and_the_archive_and_the_image_anywhere_begin_a_link_
     image.write("usr/lib/ssl/openssl.cnf", OTHER_SETTINGS);
     image.volume(65532, "0700");
     let of_the_image = debian.beginning_of(|place| {
-        let config = std::fs::read_to_string(place.path("rustbalance.toml"));
-        image.write("etc/rustbalance/rustbalance.toml", &config.expect("it was written"));
+        image.write("etc/rustbalance/rustbalance.toml", &place.read("rustbalance.toml"));
         // The container before may still hold its state.
         let state = format!("/data{}", place.path("state").display());
         let config = "/etc/rustbalance/rustbalance.toml";
-        image.command(&["run", "--config", config, "--state-dir", &state])
+        image.command(["run", "--config", config, "--state-dir", &state])
     });
     assert_eq!(of_the_image, tors);
 }

@@ -3,13 +3,11 @@
 //! answers of Docker's seccomp profile that matter here.
 
 use std::path::Path;
-use std::process::{Child, Command, ExitStatus};
+use std::process::Command;
 
-use rustbalance_lab::{Lab, Log, wait_until};
-use seccompiler::{BpfProgram, TargetArch};
-use serde_json::{Value, json};
-
-use super::run;
+use kit::{Answer, Lab, Place, Process, Words};
+use nix::libc::{ENOSYS, EPERM};
+use support::seccomp::with_failing_call;
 
 /// Enters the container. `$0` is the directory with `root` and `volume`, the rest are arguments.
 const ENTER: &str = r#"
@@ -32,55 +30,25 @@ exec env --ignore-environment PATH=/usr/bin XDG_STATE_HOME=/data \
     /usr/sbin/chroot --userspec=65532:65532 --groups= "$root" /usr/bin/rustbalance "$@"
 "#;
 
-/// Seconds from SIGTERM to the end: a drain without clients.
-const STOP_SECONDS_MAX: u64 = 45;
+/// An unpacked image, with what is mounted into it: `root`, `volume` and `main.key`.
+pub(crate) struct Image(Place);
 
-/// An unpacked image, with what is mounted into it.
-pub(crate) struct Image {
-    /// `root`, `volume`, `main.key`.
-    dir: tempfile::TempDir,
-}
-
-/// A container that runs.
-pub(crate) struct Running {
-    /// `unshare`, which ends the container when it ends.
-    pub child: Child,
-    /// What the container says.
-    pub log: Log,
-}
-
-/// Of Docker's profile: no io_uring, and a `clone3` that the C library does not find.
-fn filters() -> Vec<BpfProgram> {
-    let arch = TargetArch::try_from(std::env::consts::ARCH).expect("it has a table of calls");
-    let refuse = |errno: i32, calls: &[&str]| {
-        let rules: Vec<_> = calls.iter().map(|call| json!({ "syscall": call })).collect();
-        let filter = json!({ "docker": {
-            "match_action": { "errno": errno }, "mismatch_action": "allow", "filter": rules,
-        }});
-        let compiled = seccompiler::compile_from_json(filter.to_string().as_bytes(), arch);
-        compiled.expect("the calls are known").into_values().next().expect("there is one")
-    };
-    vec![
-        refuse(libc::EPERM, &["io_uring_setup", "io_uring_enter", "io_uring_register"]),
-        refuse(libc::ENOSYS, &["clone3"]),
-    ]
-}
-
-/// Do something on a thread whose children are under the filters.
-fn confined<T: Send>(run: impl FnOnce() -> T + Send) -> T {
-    let thread = || {
-        for filter in filters() {
-            seccompiler::apply_filter(&filter).expect("the kernel takes it");
-        }
-        run()
-    };
-    std::thread::scope(|scope| scope.spawn(thread).join()).expect("it does not panic")
+/// Runs `work` on a thread whose children have these answers of Docker's profile: no io_uring, and
+/// a `clone3` that the C library does not find.
+fn confined<T: Send>(work: impl FnOnce() -> T + Send) -> T {
+    with_failing_call("io_uring_setup", EPERM, || {
+        with_failing_call("io_uring_enter", EPERM, || {
+            with_failing_call("io_uring_register", EPERM, || {
+                with_failing_call("clone3", ENOSYS, work)
+            })
+        })
+    })
 }
 
 impl Image {
-    /// Unpack the one layer of an archive.
+    /// Unpacks the one layer of an archive.
     pub(crate) fn unpack(archive: &Path) -> Image {
-        let dir = tempfile::tempdir().expect("a temporary directory can be made");
+        let place = Place::new();
         let unpack = r#"
             mkdir root volume layout
             tar --extract --file="$0" --directory=layout
@@ -91,75 +59,41 @@ impl Image {
             mkdir root/proc root/dev root/run root/etc/rustbalance
             chmod 755 .
             root/usr/bin/rustbalance key new main.key"#;
-        let mut command = Command::new("bash");
-        run(command.args(["-euc", unpack]).arg(archive).current_dir(dir.path()));
-        Image { dir }
+        Answer::of(place.enter(Command::new("bash").args(["-euc", unpack]).arg(archive))).ok();
+        Image(place)
     }
 
-    /// Write a file that the engine mounts.
+    /// Writes a file that the engine mounts.
     pub(crate) fn write(&self, path: &str, text: &str) {
-        let path = self.dir.path().join("root").join(path);
-        std::fs::create_dir_all(path.parent().expect("it is in the root")).expect("it is writable");
-        std::fs::write(path, text).expect("it is writable");
+        self.0.write(&format!("root/{path}"), text);
     }
 
-    /// A new volume, whose root has this owner and mode and group 65532.
+    /// Makes a new volume, whose root has this owner and mode and group 65532.
     pub(crate) fn volume(&self, owner: u32, mode: &str) {
-        let make = format!(
-            "rm --recursive volume && mkdir volume && chown {owner}:65532 volume && \
-             chmod {mode} volume"
-        );
-        run(Command::new("bash").args(["-c", &make]).current_dir(self.dir.path()));
+        self.0.shell(&format!(
+            "rm -r volume; mkdir volume; chown {owner}:65532 volume; chmod {mode} volume"
+        ));
     }
 
-    /// The command that runs the image's binary.
-    pub(crate) fn command(&self, arguments: &[&str]) -> Command {
+    /// Returns the command that runs the image's binary.
+    pub(crate) fn command(&self, arguments: impl Words) -> Command {
         let mut command = Command::new("unshare");
         command
             .args(["--mount", "--pid", "--fork", "--kill-child", "--propagation", "private"])
             .args(["bash", "-c", ENTER])
-            .arg(self.dir.path())
-            .args(arguments);
+            .arg(self.0.path("."))
+            .args(arguments.words());
         command
     }
 
-    /// Run a command to its end; its exit code and both streams.
-    pub(crate) fn run(&self, arguments: &[&str]) -> (Option<i32>, String) {
-        let output = confined(|| self.command(arguments).output()).expect("there is unshare");
-        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-        (output.status.code(), text)
+    /// Runs a command to its end.
+    pub(crate) fn run(&self, arguments: &str) -> Answer {
+        confined(|| Answer::of(&mut self.command(arguments)))
     }
 
-    /// Start the image's own command.
-    pub(crate) fn start(&self, lab: &Lab) -> Running {
-        let arguments = ["run", "--config", "/etc/rustbalance/rustbalance.toml"];
-        let started = confined(|| lab.spawn_logged(&mut self.command(&arguments)));
-        let (child, log) = started.expect("there is unshare");
-        Running { child, log }
-    }
-
-    /// The status document.
-    pub(crate) fn status(&self) -> Value {
-        let (code, text) = self.run(&["status", "--json"]);
-        assert_eq!(code, Some(0), "{text}");
-        serde_json::from_str(&text).expect("it is JSON")
-    }
-}
-
-impl Running {
-    /// SIGTERM to the container's first process, and its exit.
-    pub(crate) fn stop(&mut self) -> ExitStatus {
-        let children = format!("/proc/{0}/task/{0}/children", self.child.id());
-        let children = std::fs::read_to_string(children).expect("it runs");
-        run(Command::new("kill").arg(children.trim()));
-        wait_until("the container ends", STOP_SECONDS_MAX, || self.child.try_wait().expect("ours"))
-            .unwrap_or_else(|error| panic!("{error}\n{}", self.log.text()))
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+    /// Starts the image's own command. The result is `unshare`, with which the container ends.
+    pub(crate) fn start(&self, lab: &Lab) -> Process {
+        let mut run = self.command("run --config /etc/rustbalance/rustbalance.toml");
+        Process::of(confined(|| lab.spawn(&mut run)), &self.0)
     }
 }

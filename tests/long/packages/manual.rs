@@ -2,9 +2,8 @@
 //! its order, from a Debian without RustBalance to a page that a Tor client gets; then the removal
 //! and the scripts of `docs/tasks/install.md`.
 
-use rustbalance_lab::{Lab, Size};
-
 use super::vm::VirtualMachine;
+use crate::common::{new_client, small_lab, website};
 
 const PAGES: &str = concat!(
     include_str!("../../../docs/tutorials/first-page.md"),
@@ -21,11 +20,9 @@ fn commands(page: &str) -> Vec<&str> {
 
 #[test]
 fn every_command_of_the_installation_works_and_only_a_confirmed_purge_takes_the_key() {
-    let lab = Lab::shared(Size::Small).expect("a lab can be had");
-    let client = lab.client("newcomer").expect("a client starts");
-    let site = tempfile::tempdir().expect("a temporary directory can be made");
-    std::fs::write(site.path().join("page"), "my site").expect("it is writable");
-    let nginx = lab.nginx(site.path()).expect("nginx starts");
+    let lab = small_lab();
+    let client = new_client(&lab, "newcomer");
+    let nginx = website(&lab, &[("page", b"my site")]);
     let mut guest = VirtualMachine::boot(&lab, &[nginx.address.to_string()]);
     guest.does(&format!("systemd-run socat TCP-LISTEN:8080,fork TCP:{}", nginx.address));
     let commands = commands(PAGES);
@@ -33,7 +30,7 @@ fn every_command_of_the_installation_works_and_only_a_confirmed_purge_takes_the_
 
     guest.does(commands[0]);
     let state = guest.run("systemctl is-enabled rustbalance || systemctl is-active rustbalance");
-    assert_eq!(state.text, "disabled\ninactive");
+    assert_eq!(state.out, "disabled\ninactive");
     assert_eq!(guest.does("stat -c '%U %a' /var/lib/rustbalance"), "rustbalance 700");
     guest.does("test -s /usr/share/man/man1/rustbalance-upgrade.1.gz");
     // The lab in the place of the public network.
@@ -60,12 +57,12 @@ fn every_command_of_the_installation_works_and_only_a_confirmed_purge_takes_the_
     }
     assert!(onion.ends_with(".onion"), "{onion}");
     guest.does(&format!("test ! -e /usr/bin/rustbalance; ls {KEY} {CONFIG}"));
-    assert_eq!(guest.run("pgrep --uid rustbalance").code, Some(1), "the service has ended");
+    assert_eq!(guest.run("pgrep --uid rustbalance").code, 1, "the service has ended");
 
     guest.does(commands[0]);
     podman_is_named_as_the_obstacle_to_io_uring(&mut guest);
     let refused = guest.run("echo yes | scripts/uninstall --purge");
-    assert!(refused.code == Some(1) && refused.text.contains(&onion), "{refused:?}");
+    assert!(refused.code == 1 && refused.out.contains(&onion), "{refused:?}");
     guest.does("test -e /usr/bin/rustbalance; cp -a /var/lib/rustbalance{,-backup}");
     guest.does("echo purge | scripts/uninstall --purge; scripts/uninstall --purge --yes");
     let left = guest.does("find /etc /usr /var -xdev -name '*rustbalance*'");
@@ -87,6 +84,6 @@ fn podman_is_named_as_the_obstacle_to_io_uring(guest: &mut VirtualMachine) {
          podman run --rm --network none --volume /usr:/usr:ro --rootfs /tmp/root \
              rustbalance run --hello --io uring",
     );
-    assert_eq!(refused.code, Some(78), "{refused:?}");
-    assert!(refused.text.contains("seccomp") && !refused.text.contains("too old"), "{refused:?}");
+    assert_eq!(refused.code, 78, "{refused:?}");
+    assert!(refused.out.contains("seccomp") && !refused.out.contains("too old"), "{refused:?}");
 }

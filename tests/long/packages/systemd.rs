@@ -4,16 +4,13 @@
 use std::io::{Read as _, Write as _};
 use std::path::Path;
 use std::process::Command;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
-use rustbalance_lab::client::{Stream, fresh_user};
-use rustbalance_lab::{Client, Lab, Size, wait_until};
-use rustbalance_types::clock;
-use support::service::{echo, reaches};
+use anyhow::ensure;
+use kit::{Client, Json as _, Lab, Value, Visitors, assert_has, clock, echo, fresh_user, reaches};
+use rustbalance_lab::client::Stream;
 
-use super::run;
 use super::vm::VirtualMachine;
+use crate::common::{new_client, run, secs, small_lab};
 
 const INSTALL: &str = "dpkg --install rustbalance_*.deb";
 const INSTALL_NEXT: &str = "dpkg --install next.deb";
@@ -50,39 +47,28 @@ fn property(guest: &mut VirtualMachine, unit: &str, name: &str) -> String {
     guest.does(&format!("systemctl show --property={name} --value {unit}"))
 }
 
-fn status(guest: &mut VirtualMachine, state_dir: &str) -> serde_json::Value {
+fn status(guest: &mut VirtualMachine, state_dir: &str) -> Value {
     let command = format!("rustbalance status --json --socket /var/lib/{state_dir}/admin.sock");
-    let text = guest.run(&command).text;
-    serde_json::from_str(&text).unwrap_or_else(|error| panic!("{error}: {text}"))
+    let text = guest.run(&command).out;
+    text.parse().unwrap_or_else(|error| panic!("{error}: {text}"))
 }
 
-/// Runs a script while a client comes on one fresh circuit after another; none may fail.
-fn under_requests(
-    guest: &mut VirtualMachine,
-    client: &Client,
-    onion: &str,
-    script: &str,
-) -> String {
-    let is_over = AtomicBool::new(false);
-    let requests = || {
-        let pause = || {
-            let started = clock::now();
-            wait_until("a second is over", 60, || {
-                (clock::since(started).as_secs() > 0).then_some(())
-            })
-        };
-        let turns = (0..600).take_while(|_| pause().is_ok() && !is_over.load(Ordering::Relaxed));
-        turns.map(|_| reaches(client, onion)).collect::<Vec<_>>()
-    };
-    std::thread::scope(|scope| {
-        let requests = scope.spawn(requests);
-        let answer = guest.run(script);
-        is_over.store(true, Ordering::Relaxed);
-        let served = requests.join().expect("the client does not panic");
-        println!("# {script} ({} requests)\n{}", served.len(), answer.text);
-        assert!(answer.code == Some(0) && !served.contains(&false), "{served:?}");
-        answer.text
-    })
+fn open(client: &Client, onion: &str) -> Stream {
+    client.stream(onion, 80, &fresh_user()).expect("the unit serves")
+}
+
+/// Runs a script that upgrades the unit, while a client comes on one fresh circuit after another.
+/// No visit may fail.
+fn upgrade_under_requests(guest: &mut VirtualMachine, client: &Client, onion: &str, script: &str) {
+    let (client, onion) = (client.clone(), onion.to_owned());
+    let visitors = Visitors::paced(secs(1), move || {
+        ensure!(reaches(&client, &onion), "no echo");
+        Ok(())
+    });
+    assert_has(&guest.does(script), &["rustbalance.service: upgraded"]);
+    let visits = visitors.finish();
+    println!("{visits}");
+    assert_eq!(visits.lost(), 0);
 }
 
 /// Stops the unit. Each stream in turn has to work for longer than an idle process takes to end,
@@ -91,7 +77,7 @@ fn stop_drains(guest: &mut VirtualMachine, streams: Vec<Stream>) {
     guest.does("systemctl stop --no-block rustbalance");
     for mut stream in streams {
         let started = clock::now();
-        while clock::since(started) < Duration::from_secs(10) {
+        while clock::since(started) < secs(10) {
             guest.run("sleep 1");
             stream.write_all(b"?").expect("the stream is open");
             stream.read_exact(&mut [0]).expect("the stream is served during the stop");
@@ -106,9 +92,9 @@ fn stop_drains(guest: &mut VirtualMachine, streams: Vec<Stream>) {
 fn wrong_file_keeps_the_process(guest: &mut VirtualMachine, install: &str) {
     let old = property(guest, "rustbalance", "MainPID");
     guest.does("sed -i '1i misspelt = 1' /etc/rustbalance/rustbalance.toml");
-    assert_eq!(guest.run("systemctl reload rustbalance").code, Some(1));
+    assert_eq!(guest.run("systemctl reload rustbalance").code, 1);
     let output = guest.does(install);
-    assert!(output.contains("rustbalance.service: failed") && output.contains("misspelt"));
+    assert_has(&output, &["rustbalance.service: failed", "misspelt"]);
     assert_eq!(property(guest, "rustbalance", "MainPID"), old);
     guest.does("sed -i 1d /etc/rustbalance/rustbalance.toml");
 }
@@ -116,88 +102,75 @@ fn wrong_file_keeps_the_process(guest: &mut VirtualMachine, install: &str) {
 #[test]
 fn a_package_upgrades_the_running_package_of_an_earlier_release_under_clients() {
     let Some(earlier) = std::env::var_os("RUSTBALANCE_TEST_OLD_PACKAGE") else {
-        return rustbalance_lab::skipped("RUSTBALANCE_TEST_OLD_PACKAGE names no package");
+        return kit::skipped("RUSTBALANCE_TEST_OLD_PACKAGE names no package");
     };
-    let lab = Lab::shared(Size::Small).expect("a lab can be had");
-    let client = lab.client("before").expect("a client starts");
+    let lab = small_lab();
+    let client = new_client(&lab, "before");
     let guest = &mut installed(&lab, &["rustbalance"], Some(earlier.as_ref()));
     guest.does("systemctl start rustbalance");
     let before = status(guest, "rustbalance");
-    let onion = before["services"][0]["onion"].as_str().expect("a service has an address");
-    let open = |client: &Client| client.stream(onion, 80, &fresh_user()).expect("the unit serves");
+    let onion = before["services"][0]["onion"].text();
 
     wrong_file_keeps_the_process(guest, INSTALL);
     // That has unpacked the new files. The clients are to see the whole upgrade.
     let output = guest.does("dpkg --install earlier.deb");
     assert!(output.contains("rustbalance.service: skipped: it runs this version"), "{output}");
 
-    let of_old_process = open(&client);
-    let output = under_requests(guest, &client, onion, &format!("{INSTALL} && sleep 20"));
-    assert!(output.contains("rustbalance.service: upgraded"));
+    let of_old_process = open(&client, onion);
+    upgrade_under_requests(guest, &client, onion, &format!("{INSTALL} && sleep 20"));
     assert_eq!(status(guest, "rustbalance")["version"], env!("CARGO_PKG_VERSION"));
     let new = property(guest, "rustbalance", "MainPID");
     assert_ne!(before["pid"].to_string(), new);
     guest.does(&format!("cmp /proc/{new}/exe /usr/bin/rustbalance; grep libssl /proc/{new}/maps"));
     guest.does("rustbalance check && rustbalance reload");
-    let later = lab.client("after").expect("a client starts");
-    stop_drains(guest, vec![of_old_process, open(&later)]);
+    stop_drains(guest, vec![of_old_process, open(&new_client(&lab, "after"), onion)]);
 
     // Only now does the new unit file start a process, on the state of the earlier release.
     guest.does("systemctl start rustbalance");
-    assert!(reaches(&lab.client("restarted").expect("a client starts"), onion));
+    assert!(reaches(&new_client(&lab, "restarted"), onion));
 }
 
 #[test]
 fn a_package_upgrades_its_unit_or_says_why_not_and_a_stop_drains_both_processes() {
-    let lab = Lab::shared(Size::Small).expect("a lab can be had");
-    let client = lab.client("upgrades").expect("a client starts");
+    let lab = small_lab();
+    let client = new_client(&lab, "upgrades");
     let guest = &mut installed(&lab, &["rustbalance"], None);
     guest.does("systemctl start rustbalance");
     let onion = status(guest, "rustbalance")["services"][0]["onion"].take();
-    let onion = onion.as_str().expect("a service has an address");
-    let open = |client: &Client| client.stream(onion, 80, &fresh_user()).expect("the unit serves");
+    let onion = onion.text();
     let output = guest.does("/var/lib/dpkg/info/rustbalance.postinst configure");
     assert!(output.contains("rustbalance.service: skipped: it runs this version"));
 
     // The new process dies while the old one, its parent, has a stream.
-    let first = lab.client("first").expect("a client starts");
-    let _held = open(&first);
+    let _held = open(&new_client(&lab, "first"), onion);
     guest.does("runuser -u rustbalance -- rustbalance upgrade");
     guest.does("systemctl kill --signal=KILL --kill-whom=main rustbalance");
     guest.wait_for("systemctl show rustbalance --property=NRestarts | grep =1");
     guest.does("systemctl start rustbalance; ! journalctl -u rustbalance | grep -i 'watchdog t'");
 
     // A process that systemd has started itself.
-    let after_crash = lab.client("after-crash").expect("a client starts");
-    stop_drains(guest, vec![open(&after_crash)]);
+    stop_drains(guest, vec![open(&new_client(&lab, "after-crash"), onion)]);
 
     guest.does("systemctl start rustbalance");
     let old = property(guest, "rustbalance", "MainPID");
 
     wrong_file_keeps_the_process(guest, INSTALL_NEXT);
 
-    let of_old_process = open(&client);
-    let output = under_requests(guest, &client, onion, INSTALL_NEXT);
-    assert!(output.contains("rustbalance.service: upgraded"));
+    let of_old_process = open(&client, onion);
+    upgrade_under_requests(guest, &client, onion, INSTALL_NEXT);
     let new = property(guest, "rustbalance", "MainPID");
     guest.does(&format!("cmp /proc/{new}/exe /usr/bin/rustbalance; kill -0 {old}"));
-    let later = lab.client("later").expect("a client starts");
-    stop_drains(guest, vec![open(&later), of_old_process]);
+    stop_drains(guest, vec![open(&new_client(&lab, "later"), onion), of_old_process]);
 }
 
 #[test]
 fn instances_hold_up_no_boot_are_told_apart_and_are_purged() {
-    let lab = Lab::shared(Size::Small).expect("a lab can be had");
+    let lab = small_lab();
     let guest = &mut installed(&lab, &["rustbalance", "shop"], None);
     let seal = r#""$0" key new plain.key; echo correct horse | "$0" key seal plain.key shop.key \
         --passphrase-fd 0"#;
-    run(Command::new("sh").args(["-ec", seal, support::binary()]).current_dir(guest.share()));
-    let offline = "[[service]]\n[[service.port]]\nvirtual = 80\nhello = true\n";
-    std::fs::write(
-        guest.share().join("offline.toml"),
-        [offline, support::program::NO_NETWORK].concat(),
-    )
-    .expect("the directory is writable");
+    run(Command::new("sh").args(["-ec", seal, kit::binary()]).current_dir(guest.share()));
+    kit::write(guest.share().join("offline.toml"), [super::HELLO, kit::NO_NETWORK].concat());
     let settings = "grep -r . /proc/sys/net/core/{somaxconn,*mem_max,netdev_max_backlog}";
     let untuned = guest.does(settings);
     guest.does(
@@ -217,12 +190,10 @@ fn instances_hold_up_no_boot_are_told_apart_and_are_purged() {
     let turbo_off = "rustbalance turbo off --no-wait --config /etc/rustbalance/shop.toml";
     guest.does(turbo_off);
     assert_eq!(status(guest, "rustbalance-shop")["turbo"], false);
-    let output = guest.does(INSTALL_NEXT);
-    for line in ["e.service: upgraded", "@shop.service: failed", "@offline.service: skipped"] {
-        assert!(output.contains(line), "{line}");
-    }
+    let lines = ["e.service: upgraded", "@shop.service: failed", "@offline.service: skipped"];
+    assert_has(&guest.does(INSTALL_NEXT), &lines);
     guest.does("systemctl stop rustbalance@shop");
-    assert_eq!(guest.run(turbo_off).code, Some(78));
+    assert_eq!(guest.run(turbo_off).code, 78);
     assert_eq!(status(guest, "rustbalance")["turbo"], true);
 
     let guards = "find /var/lib/rustbalance* -name '*guards*'";

@@ -5,16 +5,14 @@
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::os::unix::net::UnixStream;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command};
-use std::time::Duration;
+use std::path::PathBuf;
+use std::process::Command;
 
+use kit::{Answer, Lab, Place, Process, clock, repository};
 use rustbalance_lab::client::sha256;
-use rustbalance_lab::{Lab, Log, wait_until};
-use rustbalance_types::clock;
-use support::machine::Answer;
 
-use super::{made, run};
+use super::made;
+use crate::common::{run, secs};
 
 /// An address of qemu's own network, at which the forwarded ports appear.
 const GATEWAY: &str = "10.0.2.100";
@@ -31,21 +29,17 @@ const QEMU: &str = "qemu-system-x86_64 -accel tcg -cpu max,vaes=off -smp 2 -m 30
 
 /// A running guest; ended when dropped.
 pub(crate) struct VirtualMachine {
-    qemu: Child,
-    log: Log,
+    qemu: Process,
     agent: BufReader<UnixStream>,
-    dir: tempfile::TempDir,
 }
 
 impl VirtualMachine {
     /// Boots a guest with the package, `scripts/` and the lab's tables (`lab.toml`) in `/share`.
     pub(crate) fn boot(lab: &Lab, backends: &[String]) -> VirtualMachine {
-        let dir = tempfile::tempdir().expect("a temporary directory can be made");
-        let share = dir.path().join("share");
-        std::os::unix::fs::symlink(disk(), dir.path().join("disk")).expect("the name is free");
-        std::fs::create_dir(&share).expect("the name is free");
-        let scripts = rustbalance_lab::repository().join("scripts");
-        run(Command::new("cp").arg("--recursive").args([&made(".deb"), &scripts, &share]));
+        let place = Place::new();
+        place.link(disk(), "disk");
+        let (package, scripts) = (made(".deb"), repository().join("scripts"));
+        place.shell(&format!("mkdir share; cp --recursive {package:?} {scripts:?} share"));
 
         let mut network = "user,id=net,restrict=on,ipv6=off".to_owned();
         let mut forwards = String::new();
@@ -55,44 +49,43 @@ impl VirtualMachine {
                 &format!(",guestfwd=tcp:{GATEWAY}:{port}-cmd:socat - TCP:{address},,nodelay");
             forwards += &format!("{} {GATEWAY}:{port}\n", address.replace(':', " "));
         }
-        std::fs::write(share.join("forwards"), forwards).expect("the directory is writable");
-        std::fs::write(share.join("lab.toml"), lab.arti_toml()).expect("the directory is writable");
+        place.write("share/forwards", forwards);
+        place.write("share/lab.toml", lab.arti_toml());
 
         let mut command = lab.command("nice");
-        command
-            .current_dir(dir.path())
+        place
+            .enter(&mut command)
             .args(["-n", "5"])
             .args(QEMU.split(' '))
             .args(["-netdev", &network]);
         command.args(["-append", "root=/dev/vda rw console=ttyS0 quiet mitigations=off"]);
-        let (qemu, log) = lab.spawn_logged(&mut command).expect("coreutils are installed");
-        let connect = || UnixStream::connect(dir.path().join("agent.sock")).ok();
-        let agent = wait_until("qemu listens", 60, connect)
-            .unwrap_or_else(|error| panic!("{error}\n{}", log.text()));
-        agent.set_read_timeout(Some(Duration::from_secs(SECONDS_MAX))).expect("the time is not 0");
-        let mut guest = VirtualMachine { qemu, log, agent: BufReader::new(agent), dir };
+        let qemu = Process::of(lab.spawn(&mut command), &place);
+        let connect = || UnixStream::connect(place.path("agent.sock")).ok();
+        let agent = qemu.wait_until("qemu listens", 60, connect);
+        agent.set_read_timeout(Some(secs(SECONDS_MAX))).expect("the time is not 0");
+        let mut guest = VirtualMachine { qemu, agent: BufReader::new(agent) };
         assert_eq!(guest.read(), "booted");
         guest
     }
 
     /// The directory that the guest reads as `/share`.
     pub(crate) fn share(&self) -> PathBuf {
-        self.dir.path().join("share")
+        self.qemu.place.path("share")
     }
 
-    /// Runs a script of `bash -e` as root, in `/share`.
+    /// Runs a script of `bash -e` as root, in `/share`. All its output is in `out`.
     pub(crate) fn run(&mut self, script: &str) -> Answer {
         self.send(script);
-        Answer { text: self.read(), code: self.read().parse().ok() }
+        let out = self.read();
+        Answer { out, code: self.read().parse().expect("an exit code follows"), err: String::new() }
     }
 
     /// Runs a script that has to succeed; returns its output.
     pub(crate) fn does(&mut self, script: &str) -> String {
         let started = clock::now();
-        let Answer { code, text } = self.run(script);
-        println!("# {script} ({} s)\n{text}", clock::since(started).as_secs());
-        assert_eq!(code, Some(0), "{script}");
-        text
+        let answer = self.run(script);
+        println!("# {script} ({} s)\n{}", clock::since(started).as_secs(), answer.out);
+        answer.ok()
     }
 
     /// Waits until a command succeeds.
@@ -114,7 +107,7 @@ impl VirtualMachine {
     }
 
     fn read(&mut self) -> String {
-        self.try_read().unwrap_or_else(|| panic!("the guest does not answer\n{}", self.log.text()))
+        self.try_read().unwrap_or_else(|| panic!("the guest does not answer\n{}", self.qemu.log()))
     }
 
     fn try_read(&mut self) -> Option<String> {
@@ -128,13 +121,11 @@ impl Drop for VirtualMachine {
     fn drop(&mut self) {
         if std::thread::panicking() {
             let agent = self.agent.get_mut();
-            let _ = agent.set_read_timeout(Some(Duration::from_secs(30)));
+            let _ = agent.set_read_timeout(Some(secs(30)));
             let _ = agent.write_all(b"journalctl --lines=100 --unit='rustbalance*'\0");
-            let console = std::fs::read_to_string(self.dir.path().join("console.log"));
+            let console = std::fs::read_to_string(self.qemu.place.path("console.log"));
             println!("{}", self.try_read().or(console.ok()).unwrap_or_default());
         }
-        let _ = self.qemu.kill();
-        let _ = self.qemu.wait();
     }
 }
 
@@ -142,11 +133,11 @@ impl Drop for VirtualMachine {
 /// `vm-disk`.
 fn disk() -> PathBuf {
     let version = &sha256(include_bytes!("vm-disk"))[..12];
-    let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("vm-{version}"));
+    let directory = kit::scratch().join(format!("vm-{version}"));
     if !directory.join("disk.img").exists() {
         run(Command::new("rm").args(["-rf", "--one-file-system"]).arg(&directory));
         std::fs::create_dir_all(&directory).expect("cargo's directory is writable");
-        let script = rustbalance_lab::repository().join("tests/long/packages/vm-disk");
+        let script = repository().join("tests/long/packages/vm-disk");
         run(Command::new("nice").arg(script).current_dir(&directory));
     }
     directory

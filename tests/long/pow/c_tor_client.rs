@@ -1,15 +1,12 @@
 //! Holds C tor's client to the behaviour on which the simulation of proof of work rests
 //! (`crates/onion/src/admission/pow/tests/simulation/`). The client's own log shows what it does.
 
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::PathBuf;
 use std::thread;
-use std::time::Duration;
 
-use nix::sys::signal::Signal;
-use rustbalance_lab::{Client, Lab, Size, wait_until};
-use rustbalance_types::clock;
-use support::service::{Service, Spec, echo, reaches, state_dir, sum_of_instances};
+use kit::{Client, Config, Json as _, Lab, Process, Signal, clock, echo, reaches, wait_until};
+
+use crate::common::{full_lab, new_client, secs, start_again, stir};
 
 const EFFORT: u32 = 20;
 /// The clients' circuit build timeout. It leaves a busy machine 8 s for each acknowledgement.
@@ -59,18 +56,14 @@ struct LoggedClient {
 }
 
 impl LoggedClient {
-    fn start(lab: &Lab, dir: &Path, name: &str) -> LoggedClient {
-        let log = dir.join(name);
+    fn start(lab: &Lab, name: &str) -> LoggedClient {
+        let log = lab.dir().join(name);
         let torrc = format!(
             "CircuitBuildTimeout {BUILD_TIMEOUT_SECONDS}\nLog [rend,general]info file {}",
             log.display()
         );
         let client = lab.client_with(name, &torrc).expect("a client starts");
-        LoggedClient {
-            client: client.with_timeout(Duration::from_secs(120)),
-            log,
-            earlier_events: 0,
-        }
+        LoggedClient { client: client.with_timeout(secs(120)), log, earlier_events: 0 }
     }
 
     fn version(&self) -> Vec<u32> {
@@ -94,7 +87,7 @@ impl LoggedClient {
 
     /// Returns the events since the last request began.
     fn events(&self) -> Vec<ClientEvent> {
-        let log = std::fs::read_to_string(&self.log).expect("tor has made its log");
+        let log = kit::read(&self.log);
         log.lines().filter_map(ClientEvent::parse).skip(self.earlier_events).collect()
     }
 
@@ -135,7 +128,7 @@ fn assert_solves_for_each_introduction(events: &[ClientEvent], cached: u32) {
 }
 
 /// The points acknowledge, but the service does not come to the rendezvous point.
-fn assert_retries_with_the_same_descriptor(paying: &mut LoggedClient, service: &Service) {
+fn assert_retries_with_the_same_descriptor(paying: &mut LoggedClient, service: &Process) {
     service.signal(Signal::SIGSTOP);
     let begun = clock::now();
     let request = paying.request(&service.onion);
@@ -185,36 +178,26 @@ fn assert_hangs_after_a_refusal(paying: &mut LoggedClient, onion: &str) {
 
 #[test]
 fn a_returning_c_tor_keeps_its_effort_and_its_descriptor_until_each_point_has_refused() {
-    let lab = Lab::shared(Size::Full).expect("a lab can be had");
-    let logs = tempfile::tempdir().expect("a temporary directory can be made");
-    let mut unpaid = LoggedClient::start(&lab, logs.path(), "unpaid");
-    let mut paying = LoggedClient::start(&lab, logs.path(), "paying");
-    let service_lines = "[service.pow]\nenabled = true\n".into();
-    let spec = Spec { instances: 4, backends: vec![echo()], service_lines, ..Spec::default() };
-    let mut service = Service::start(&lab, &spec);
+    let lab = full_lab();
+    let [mut unpaid, mut paying] = ["unpaid", "paying"].map(|name| LoggedClient::start(&lab, name));
+    let config = Config::new().instances(4).backends([echo()]).service("pow.enabled = true");
+    let mut service = config.start(&lab);
     let onion = service.onion.clone();
-    let points = sum_of_instances(&service.service_status(), "intro_points") as usize;
+    let points = service.main()["instances"].sum("intro_points") as usize;
     assert!(unpaid.is_served(&onion), "{}", service.log());
 
-    let mut tighten = Command::new(support::binary());
-    tighten.args(["admission", "tighten", "--rate", "50", "--for", "600", "--effort"]);
-    tighten.arg(EFFORT.to_string()).arg("--socket").arg(state_dir(&service).join("admin.sock"));
-    assert!(tighten.status().expect("the binary was built").success());
-    wait_until("a descriptor has the effort", 120, || {
+    service.ask(format!("admission tighten --rate 50 --for 600 --effort {EFFORT}"));
+    service.wait_until("a descriptor has the effort", 120, || {
         paying.client.control().ok()?.fetch_descriptor(&onion).ok()?;
         let solution = ClientEvent::Solution { effort: EFFORT };
         (paying.is_served(&onion) && paying.events().contains(&solution)).then_some(())
-    })
-    .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
+    });
     assert_retries_with_the_same_descriptor(&mut paying, &service);
 
-    service.signal(Signal::SIGTERM);
-    service.wait(60);
-    std::fs::remove_dir_all(state_dir(&service).join("points")).expect("points are stored");
-    let _with_new_points = Service::start_in(&lab, &spec, service.take_dir());
-    // On idle links, relays hold DESTROY cells back, and the closed points seem to be open.
-    let stirrer = lab.client("stirrer").expect("a client starts");
-    let _stirring = stirrer.stirring(lab.relays()).expect("tor answers");
+    service.stop(60);
+    service.place.remove("state/points");
+    start_again(&lab, &mut service);
+    let _stirring = stir(&lab, &new_client(&lab, "stirrer"));
     assert_fetches_after_the_last_point(&mut unpaid, &onion, points, 0);
     if paying.version()[..] >= GOES_ON_AFTER_REFUSAL[..] {
         assert_fetches_after_the_last_point(&mut paying, &onion, points, EFFORT);

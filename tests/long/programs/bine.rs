@@ -5,14 +5,15 @@ use std::process::Command;
 
 use anyhow::ensure;
 
-use super::publisher::{Process, Publisher, visitor};
-use super::{Program, Setting, prove, run};
+use super::publisher::{Publisher, word_after};
+use super::{Application, Setting, prove};
+use crate::common::{new_client, run};
 
 #[test]
 fn a_bine_program_serves_through_a_reload_and_an_upgrade() {
-    let scratch = Path::new(env!("CARGO_TARGET_TMPDIR"));
+    let scratch = kit::scratch();
     let program = scratch.join("bine");
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/long/programs/bine.go");
+    let source = kit::repository().join("tests/long/programs/bine.go");
     let mut go = Command::new("go");
     // Without modules, Go takes the libraries from Debian's directory and fetches nothing.
     go.env("GO111MODULE", "off").env("GOPATH", "/usr/share/gocode");
@@ -20,10 +21,10 @@ fn a_bine_program_serves_through_a_reload_and_an_upgrade() {
     prove(|setting| start(setting, &program));
 }
 
-fn start(setting: &Setting<'_>, program: &Path) -> impl Program + use<> {
-    let mut process = Process::start(setting, setting.command(program).arg(setting.address()));
-    let onion = process.word_after("published ");
-    let client = visitor(setting, "");
+fn start(setting: &Setting<'_>, program: &Path) -> impl Application + use<> {
+    let process = setting.lab.spawn(setting.command(program).arg(setting.address()));
+    let onion = word_after(&process, "published ");
+    let client = new_client(setting.lab, "visitor");
     let visit = move || {
         let response = client.fetch_fresh(&onion, 80, "/")?;
         ensure!(response.body == b"hello from bine", "{response:?}");

@@ -5,10 +5,11 @@ use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::process::Command;
 
-use rustbalance_lab::wait_until;
+use anyhow::{Result, anyhow};
+use kit::{Program, eventually, wait_until};
 
-use super::publisher::Process;
-use super::{Program, SECONDS_MAX, Setting, prove, run};
+use super::{Application, SECONDS_MAX, Setting, prove};
+use crate::common::run;
 
 /// A text on each page after the first, in the order of the pages.
 const PAGES: [&str; 4] =
@@ -19,7 +20,7 @@ const LOG: &str = "Events (";
 
 /// nyx, which ends with its terminal.
 struct Nyx {
-    _tmux: Process,
+    _tmux: Program,
     socket: PathBuf,
 }
 
@@ -30,12 +31,11 @@ fn nyx_shows_its_pages_and_the_log_through_a_reload_and_an_upgrade() {
 
 impl Nyx {
     fn start(setting: &Setting<'_>) -> Nyx {
-        let socket = setting.home.join("tmux");
+        let socket = setting.home.path("tmux");
         let mut server = setting.command("tmux");
         server.args(["-D", "-f", "/dev/null", "-S"]).arg(&socket);
-        let nyx = Nyx { _tmux: Process::start(setting, &mut server), socket };
-        let listens = || UnixStream::connect(&nyx.socket).ok();
-        wait_until("tmux listens", SECONDS_MAX, listens).expect("it was started");
+        let nyx = Nyx { _tmux: setting.lab.spawn(&mut server), socket };
+        eventually("tmux listens", SECONDS_MAX, || UnixStream::connect(&nyx.socket).ok());
         // The screen of a nyx that has failed stays, with its traceback.
         nyx.tmux(&["set-option", "-g", "remain-on-exit", "on"]);
         let command = format!("nyx --interface {}", setting.address());
@@ -48,21 +48,21 @@ impl Nyx {
     }
 
     /// Presses keys, and waits until `is_shown` holds for the screen.
-    fn press_until(&self, keys: &[&str], is_shown: impl Fn(&str) -> bool) -> Result<(), String> {
+    fn press_until(&self, keys: &[&str], is_shown: impl Fn(&str) -> bool) -> Result<()> {
         self.tmux(&[&["send-keys"], keys].concat());
         let screen = || self.tmux(&["capture-pane", "-p"]);
         wait_until("nyx shows the result", SECONDS_MAX, || is_shown(&screen()).then_some(()))
-            .map_err(|error| format!("{keys:?}: {error}\n{}", screen()))
+            .map_err(|error| anyhow!("{keys:?}: {error}\n{}", screen()))
     }
 
     /// Presses keys, and waits until the screen has `text`.
-    fn press(&self, keys: &[&str], text: &str) -> Result<(), String> {
+    fn press(&self, keys: &[&str], text: &str) -> Result<()> {
         self.press_until(keys, |screen| screen.contains(text))
     }
 }
 
-impl Program for Nyx {
-    fn check(&self, server: u64) -> Result<(), String> {
+impl Application for Nyx {
+    fn check(&self, server: u32) -> Result<()> {
         self.press(&[], LOG)?;
         PAGES.iter().try_for_each(|title| self.press(&["Right"], title))?;
 
@@ -83,7 +83,7 @@ impl Program for Nyx {
     }
 
     /// Closes the terminal. After `q`, nyx can hang in a deadlock of stem, also with C tor.
-    fn quit(self) -> Result<(), String> {
+    fn quit(self) -> Result<()> {
         drop(self);
         Ok(())
     }

@@ -5,11 +5,12 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::Path;
 
 use anyhow::ensure;
-use rustbalance_lab::client::fresh_user;
+use kit::fresh_user;
 use support::python;
 
-use super::publisher::{Process, Publisher, visitor};
-use super::{Program, Setting, prove, run};
+use super::publisher::{Publisher, word_after};
+use super::{Application, Setting, prove};
+use crate::common::{new_client, run};
 
 const PACKAGES: [&str; 4] =
     ["tahoe-lafs[tor]==1.20.0", "txtorcon==26.6.0", "foolscap==24.9.0", "twisted==26.10.0"];
@@ -20,20 +21,19 @@ fn tahoe_lafs_offers_storage_through_a_reload_and_an_upgrade() {
     prove(|setting| start(setting, &programs.join("tahoe")));
 }
 
-fn start(setting: &Setting<'_>, tahoe: &Path) -> impl Program + use<> {
+fn start(setting: &Setting<'_>, tahoe: &Path) -> impl Application + use<> {
     let control = format!("--tor-control-port=tcp:{}", setting.address());
     let options = ["--listen=tor", &control, "--hide-ip", "--webport=none"];
     run(setting.command(tahoe).arg("create-node").args(options).arg("node"));
     let mut command = setting.command(tahoe);
-    let mut process = Process::start(setting, command.args(["run", "--allow-stdin-close", "node"]));
-    process.word_after("client running");
+    let process = setting.lab.spawn(command.args(["run", "--allow-stdin-close", "node"]));
+    word_after(&process, "client running");
 
     // pb://ID@tor:ONION:PORT/SECRET
-    let furl = std::fs::read_to_string(setting.home.join("node/private/storage.furl"));
-    let furl = furl.expect("a running node has written its address");
+    let furl = setting.home.read("node/private/storage.furl");
     let parts = Vec::from_iter(furl.split(['/', '@', ':']).map(str::to_owned));
     let port = parts[6].parse().expect("the port is a number");
-    let client = visitor(setting, "");
+    let client = new_client(setting.lab, "visitor");
     // Foolscap, Tahoe's transport, agrees to TLS only if the request names this node.
     let visit = move || {
         let mut stream = client.stream(&parts[5], port, &fresh_user())?;

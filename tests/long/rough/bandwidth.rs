@@ -1,10 +1,11 @@
 //! The shares of guards and vanguards with `[turbo] bandwidth_mbit`, as the relays count them.
 
-use nix::sys::signal::Signal;
-use rustbalance_lab::rough::{RoughOptions, RoughRelay};
-use serde_json::json;
-use support::rough::{Outcomes, RoughService, last_for};
-use support::service::{Service, Spec, state_dir};
+use kit::{Config, json, pause};
+use rustbalance_lab::rough::RoughOptions;
+use support::rough::RoughService;
+
+use super::{assert_full_service, count_creates};
+use crate::common::{outcomes, secs};
 
 /// The classes of the two guards, and of the second layer.
 const GUARDS: [u32; 2] = [16, 4];
@@ -14,48 +15,35 @@ const SECOND: [u32; 4] = [16, 8, 4, 1];
 /// against it too.
 #[test]
 fn relays_get_clients_by_their_stored_classes_with_the_setting_and_evenly_without() {
-    let options = RoughOptions { quiet: true, ..RoughOptions::default() };
-    let mut site = RoughService::start_with(options, Spec { instances: 4, ..Spec::default() });
-    for (turbo_lines, is_weighted) in [("bandwidth_mbit = 400", true), ("", false)] {
-        site.service.signal(Signal::SIGTERM);
-        site.service.wait(60);
-        let [guards, second] = [site.rough.guards(), site.rough.vanguards(2)];
-        let relays = guards.iter().zip(GUARDS).chain(second.iter().zip(SECOND)).enumerate();
-        let relays = Vec::from_iter(relays.map(|(at, (relay, class))| {
+    let mut site = RoughService::start_with(RoughOptions::default(), Config::new().instances(4));
+    let (config, place) = (site.service.config.clone(), site.service.place.clone());
+    for (setting, is_weighted) in [("turbo.bandwidth_mbit = 400", true), ("", false)] {
+        site.service.stop(60);
+        let relays = site.rough.guards().iter().chain(site.rough.vanguards(2));
+        let classes = relays.clone().zip(GUARDS.iter().chain(&SECOND)).enumerate();
+        let classes = Vec::from_iter(classes.map(|(at, (relay, class))| {
             json!({ "relay": relay.ed25519, "is_guard": at < GUARDS.len(), "sixteenths": class })
         }));
-        let file = state_dir(&site.service).join("arti/state/state/classes.json");
-        let classes = json!({ "median_kb": 41_000, "relays": relays });
-        std::fs::write(file, classes.to_string()).expect("the file is ours");
-        let spec = Spec { turbo_lines: turbo_lines.to_owned(), ..site.spec.clone() };
-        site.service = Service::start_in(&site.machine.lab, &spec, site.service.take_dir());
+        let stored = json!({ "median_kb": 41_000, "relays": classes });
+        place.write("state/arti/state/state/classes.json", stored.to_string());
+        site.service = config.clone().with(setting).start_in(&site.machine.lab, &place);
 
-        let received = |layer: &[RoughRelay]| {
-            Vec::from_iter(layer.iter().map(|relay| relay.creates().received))
-        };
         let load = site.load();
-        last_for(5);
-        let before = [guards, second].map(received);
-        last_for(50);
-        let after = [guards, second].map(received);
-        let outcomes = Outcomes::of(&load.finish(), ..);
-        assert!(outcomes.is_full_service(), "{outcomes}\n{}", site.service.log());
-        for ((after, before), classes) in after.iter().zip(&before).zip([&GUARDS[..], &SECOND[..]])
-        {
-            let counts = Vec::from_iter(after.iter().zip(before).map(|(now, then)| now - then));
-            println!("{turbo_lines:?}: classes {classes:?} got {counts:?} circuits");
+        pause(secs(5));
+        let counts = count_creates(relays, 50);
+        assert_full_service(&site, &outcomes(&load.finish(), ..));
+        let (of_guards, of_second) = counts.split_at(GUARDS.len());
+        for (counts, classes) in [(of_guards, &GUARDS[..]), (of_second, &SECOND[..])] {
+            println!("{setting:?}: classes {classes:?} got {counts:?} circuits");
             let weights = classes.iter().map(|class| if is_weighted { *class } else { 1 });
             let per_weight =
                 f64::from(counts.iter().sum::<u32>()) / f64::from(weights.clone().sum::<u32>());
             for (count, weight) in counts.iter().zip(weights) {
                 // At least four standard deviations.
                 let expected = per_weight * f64::from(weight);
-                assert!(
-                    (f64::from(*count) - expected).abs() <= 4.0 * expected.sqrt(),
-                    "{counts:?}"
-                );
+                let deviation = (f64::from(*count) - expected).abs();
+                assert!(deviation <= 4.0 * expected.sqrt(), "{counts:?}");
             }
         }
-        assert_eq!(site.relays_added(), [].into());
     }
 }

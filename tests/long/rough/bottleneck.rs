@@ -7,15 +7,14 @@ mod visitors;
 
 use std::time::Duration;
 
+use kit::{Config, clock, pause};
 use rand::seq::SliceRandom as _;
 use rustbalance_lab::rough::RoughOptions;
-use rustbalance_lab::wait_until;
-use rustbalance_types::clock;
-use support::rough::{RoughService, last_for};
-use support::service::Spec;
+use support::rough::{RoughService, delayed};
 
 use self::faults::Fault;
-use self::visitors::{Backend, Visitors};
+use self::visitors::{Backend, PORT};
+use crate::common::{at_once, secs};
 
 /// The verdict counts as it stands so long after the fault has begun.
 const TRIAL_SECONDS: u64 = 60;
@@ -48,22 +47,21 @@ fn verdict(site: &RoughService) -> (String, String) {
 
 fn wait_for_calm(site: &RoughService) {
     let mut troubled_at = clock::now();
-    let is_calm = || {
+    site.service.wait_until("the end of the last fault", 300, || {
         if verdict(site).0 != "nothing" {
             troubled_at = clock::now();
         }
-        (clock::since(troubled_at) >= CALM).then_some(())
-    };
-    wait_until("the end of the last fault", 300, is_calm)
-        .unwrap_or_else(|error| panic!("{error}: {:?}", verdict(site)));
+        clock::since(troubled_at) >= CALM
+    });
 }
 
 fn run_trial(site: &RoughService, backend: &Backend, fault: Fault) -> Trial {
-    let visitors = Visitors::start(site, fault.visitors_per_second());
-    last_for(10);
+    let (page_bytes, rate) = (rand::random_range(250_000..400_000), fault.visitors_per_second());
+    let visitors = visitors::start(site, page_bytes, rate);
+    pause(secs(10));
     wait_for_calm(site);
-    let logged = site.service.log().len();
-    let (text, active) = fault.begin(site, backend, visitors.bytes_per_second());
+    let logged = site.service.err().len();
+    let (text, active) = fault.begin(site, backend, page_bytes * rate);
     let begun = clock::now();
     let mut report = format!("{fault:?}: {text}\n");
     let mut causes: Vec<String> = Vec::new();
@@ -73,27 +71,24 @@ fn run_trial(site: &RoughService, backend: &Backend, fault: Fault) -> Trial {
             report += &format!("  {:>2} s {cause}: {evidence}\n", clock::since(begun).as_secs());
         }
         causes.push(cause);
-        last_for(1);
+        pause(secs(1));
     }
     let trial = Trial { fault, causes };
     if !trial.is_right() {
-        report += &site.service.log()[logged..];
+        report += &site.service.err()[logged..];
     }
-    println!("{report}  {}", visitors.finish(begun));
+    println!("{report}  pages of {} kB: {}", page_bytes / 1000, visitors.finish().within(begun..));
     drop(active);
     trial
 }
 
 fn run_network(number: usize) -> Vec<Trial> {
     let backend = Backend::start();
-    let options =
-        RoughOptions { delay: true, quiet: true, machine_mtu: Some(1500), ..Default::default() };
-    let spec = Spec {
-        top_lines: "log.level = \"warn,rustbalance_node::health::bottleneck=debug\"\n".to_owned(),
-        service_lines: backend.port_table(),
-        ..Spec::default()
-    };
-    let site = RoughService::start_with(options, spec);
+    let config = Config::new()
+        .add_port(PORT, backend.address())
+        .set("log.level", "warn,rustbalance_node::health::bottleneck=debug");
+    let options = RoughOptions { machine_mtu: Some(1500), ..delayed() };
+    let site = RoughService::start_with(options, config);
     let is_odd = number % 2 == 1;
     let uplink = if is_odd { Fault::Uploads } else { Fault::Uplink };
     let mut faults = [
@@ -112,9 +107,7 @@ fn run_network(number: usize) -> Vec<Trial> {
 #[test]
 fn the_verdict_names_a_hidden_fault_within_a_minute_and_blames_nothing_without_one() {
     let first = rand::random_range(0..2);
-    let networks = [0, 1, 2].map(|number| std::thread::spawn(move || run_network(first + number)));
-    let trials = networks.into_iter().flat_map(|network| network.join().expect("no panic"));
-    let trials = Vec::from_iter(trials);
+    let trials = Vec::from_iter(at_once(first..first + 3, run_network).into_iter().flatten());
     let right = trials.iter().filter(|trial| trial.is_right()).count();
     println!("{right} of {} verdicts are right", trials.len());
     let mut controls = trials.iter().filter(|trial| trial.fault == Fault::None);

@@ -6,19 +6,18 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use nix::sys::signal::Signal;
-use rustbalance_lab::open_loop::{OpenLoop, fetch_page};
-use rustbalance_lab::rough::{Machine, PATIENCE, Rough, RoughOptions};
-use rustbalance_lab::{Client, wait_until};
-use rustbalance_types::clock;
-use support::nodes::{NAMES, Node, agreed, named};
-use support::rough::{Outcomes, last_for};
-use support::service::{Service, Spec, held_with_names, sum_of_instances};
-use support::upgrading::take_over;
+use kit::cluster::{NAMES, agreed, all, named};
+use kit::{Client, Config, Json as _, Process, Signal, Visitors, clock, fetch_page, pause};
+use rustbalance_lab::rough::{Machine, PATIENCE, Rough};
+use support::descriptors::held_with_names;
+use support::rough::{delayed, launch, machine, network};
 use tor_checkable::Timebound as _;
 use tor_hscrypto::pk::{HsId, HsIdKey};
 use tor_hscrypto::time::TimePeriod;
 use tor_netdoc::doc::hsdesc::HsDesc;
+
+use crate::cluster::{leads, logs, publisher};
+use crate::common::{at_once, loses_at_most, outcomes, pattern_backend, secs};
 
 /// Requests that begin this long after the failure have to be served.
 const RECOVERY_SECONDS: u64 = 30;
@@ -29,7 +28,7 @@ const CLOSED: &str = "are closed";
 
 /// Three nodes and their visitors. The fields are dropped in this order.
 struct RoughCluster {
-    nodes: Vec<Node>,
+    nodes: Vec<Process>,
     /// The machine of each node.
     machines: Vec<Machine>,
     visitors: Vec<Client>,
@@ -37,75 +36,58 @@ struct RoughCluster {
     _rough: Rough,
 }
 
-fn start_node(rough: &Rough, machine: &Machine, number: usize, points: u8) -> Node {
-    let key = if number == 0 { "" } else { "key = \"cluster\"" };
-    let spec = Spec {
-        instances: 1,
-        backends: vec![machine.lab.pattern_backend().expect("the backend listens")],
-        service_lines: format!("intro_points_per_instance = {points}\n{key}"),
-        turbo_lines: format!(
-            "[cluster]\nenabled = true\nname = {:?}\nlisten = \"{}:7400\"\n\
-             [cluster.roulette]\ndraw = 1\n",
-            NAMES[number],
-            machine.address()
-        ),
-        ..Spec::default()
-    };
-    let dir = tempfile::tempdir().expect("a temporary directory can be made");
-    rough.assign_roles(&dir.path().join("state")).expect("the directory is writable");
-    Node { service: Service::start_closed(&machine.lab, &spec, dir), spec }
+fn start_node(rough: &Rough, machine: &Machine, number: usize, points: u8) -> Process {
+    let key = if number == 0 { "" } else { "key = 'cluster'" };
+    let config = Config::new()
+        .instances(1)
+        .backends([pattern_backend(&machine.lab)])
+        .service(format!("intro_points_per_instance = {points}\n{key}"))
+        .with("[cluster]\nenabled = true\nroulette.draw = 1")
+        .set("cluster.name", NAMES[number])
+        .set("cluster.listen", format!("{}:7400", machine.address()));
+    launch(rough, machine, &config)
 }
 
 impl RoughCluster {
     /// Starts a cluster in which each node has this many `points`, and is published.
     fn start(points: u8) -> RoughCluster {
-        let options = RoughOptions { delay: true, quiet: true, ..RoughOptions::default() };
-        let rough = Rough::start(options).expect("root can start a rough network");
-        let machine = || rough.machine().expect("root can make a namespace");
-        let machines = vec![machine(), machine(), machine()];
+        let rough = network(delayed());
+        let machines = Vec::from_iter((0..3).map(|_| machine(&rough)));
         let start = |number| start_node(&rough, &machines[number], number, points);
         let mut nodes = Vec::from_iter((0..3).map(start));
         // The visitors exclude no relay: sixteen points do not fit on the common relays.
-        let _visitors_machine = machine();
+        let _visitors_machine = machine(&rough);
         let visitor = |number: usize| {
             let torrc = "CircuitBuildTimeout 2\nMaxClientCircuitsPending 1024";
             let client = _visitors_machine.lab.client_with(&number.to_string(), torrc);
             client.expect("a client starts").with_timeout(PATIENCE)
         };
         let visitors = (0..6).map(visitor).collect();
-        agreed(&nodes, "all answer", || nodes.iter().try_for_each(|node| node.cluster().map(drop)));
-        nodes[0].order(&["init"]);
-        nodes[0].service.wait_until_ready();
-        for (node, grant) in nodes[1..].iter().zip(["credentials", "master"]) {
-            let identity = node.order(&["identity"]);
-            let ticket = nodes[0].order(&["ticket", "--grant", grant, "--for", identity.trim()]);
-            node.order(&["join", ticket.trim()]);
+        all(&nodes, "all answer", |node| !node.cluster().is_null());
+        nodes[0].ask("cluster init");
+        nodes[0].wait_until_ready();
+        for (node, grant) in nodes[1..].iter().zip(["--grant credentials", "--grant master"]) {
+            node.expect(nodes[0].try_admit(node, grant));
         }
-        let cluster = RoughCluster { nodes, machines, visitors, _visitors_machine, _rough: rough };
-        cluster.wait_for_points(points);
+        agreed(&nodes, "three nodes have all their points", || {
+            let cluster = nodes[0].cluster();
+            let members = cluster["members"].as_array().into_iter().flatten();
+            members.filter(|member| member["points"] == points).count() == 3
+        });
         // A check of the HSDirs gets no result if the publisher changes meanwhile.
-        agreed(&cluster.nodes, "another node than the leader publishes", || {
-            let publisher = cluster.nodes.iter().find(|node| node.publishes())?;
-            (publisher.cluster()?["role"] != "leader").then_some(())
+        agreed(&nodes, "another node than the leader publishes", || {
+            publisher(&nodes).is_some_and(|node| !leads(node))
         });
-        cluster
-    }
-
-    fn wait_for_points(&self, points: u8) {
-        agreed(&self.nodes, "three nodes have all their points", || {
-            let members = self.nodes[0].cluster()?["members"].as_array()?.clone();
-            let complete = members.iter().filter(|member| member["points"] == points);
-            (complete.count() == 3).then_some(())
-        });
+        RoughCluster { nodes, machines, visitors, _visitors_machine, _rough: rough }
     }
 
     /// Waits until the HSDirs list exactly the nodes with these `numbers`.
     fn wait_for_hsdirs(&self, numbers: &[usize]) {
         let wanted = Vec::from_iter(numbers.iter().map(|number| NAMES[*number]));
         agreed(&self.nodes, &format!("the HSDirs list {wanted:?}"), || {
-            let publisher = self.nodes.iter().position(Node::publishes)?;
+            let publisher = self.nodes.iter().position(Process::publishes)?;
             self.nodes[publisher].uploaded()?;
-            let held = held_with_names(&self.nodes[publisher].service);
+            let held = held_with_names(&self.nodes[publisher]);
             let names = held.values().map(|name| name.as_deref().unwrap_or(NAMES[publisher]));
             let mut names = Vec::from_iter(names);
             names.sort_unstable();
@@ -115,7 +97,7 @@ impl RoughCluster {
 
     /// Sets Roulette's level, and returns the node that it draws in place of `before`.
     fn draw(&self, level: &str, before: Option<usize>) -> usize {
-        self.nodes[0].order(&["roulette", level]);
+        self.nodes[0].ask(["cluster", "roulette", level]);
         let drawn = agreed(&self.nodes, "another node is drawn", || {
             named(&self.nodes, 1).pop().filter(|drawn| Some(*drawn) != before)
         });
@@ -124,7 +106,7 @@ impl RoughCluster {
     }
 
     fn onion(&self) -> &str {
-        &self.nodes[0].service.onion
+        &self.nodes[0].onion
     }
 
     /// Gives each visitor the current descriptor.
@@ -161,14 +143,10 @@ impl RoughCluster {
         Some(points.map(|point| *point.ipt_sid_key().as_bytes()).collect())
     }
 
-    fn logs(&self) -> String {
-        self.nodes.iter().map(|node| node.service.log() + "\n").collect()
-    }
-
     /// Waits until a survivor has closed the last point, and returns the time since `failed_at`.
     fn closed_after(&self, failed_at: Instant) -> Option<Duration> {
-        let is_closed = || self.logs().contains(CLOSED).then(|| clock::since(failed_at));
-        wait_until("the points are closed", 2 * RECOVERY_SECONDS, is_closed).ok()
+        let is_closed = || logs(&self.nodes).contains(CLOSED).then(|| clock::since(failed_at));
+        kit::wait_until("the points are closed", 2 * RECOVERY_SECONDS, is_closed).ok()
     }
 
     /// Checks that the visitors are served after `fail`. Half of them ask all along, and the others
@@ -176,29 +154,28 @@ impl RoughCluster {
     fn assert_recovery(&self, fail: impl FnOnce()) {
         let before = self.descriptors();
         let (steady, returning) = self.visitors.split_at(self.visitors.len() / 2);
-        assert!(!self.logs().contains(CLOSED), "{}", self.logs());
+        kit::assert_lacks(&logs(&self.nodes), &[CLOSED]);
         fail();
         let failed_at = clock::now();
-        let steady = OpenLoop::start(steady, self.onion(), 1);
+        let steady = Visitors::pages(steady, self.onion(), 1);
         let (recovered_at, returning) = std::thread::scope(|scope| {
             scope.spawn(|| println!("closed after {:.1?}", self.closed_after(failed_at)));
-            let recovered_at = last_for(RECOVERY_SECONDS);
-            let returning = OpenLoop::start(returning, self.onion(), 1);
-            last_for(40);
+            let recovered_at = pause(secs(RECOVERY_SECONDS));
+            let returning = Visitors::pages(returning, self.onion(), 1);
+            pause(secs(40));
             (recovered_at, returning)
         });
         let circuits = self.ask_visitors("circuit-status").concat();
         let waiting = circuits.matches("HSCR_ESTABLISHED_WAITING").count();
         let kept = before.iter().zip(self.descriptors()).filter(|(old, new)| *old == new).count();
         println!("{kept} visitors have the old descriptor; {waiting} acknowledged circuits wait");
-        let loads = [steady, returning].map(|load| std::thread::spawn(|| load.finish()));
-        let [steady, returning] = loads.map(|load| load.join().expect("the load ends"));
-        println!("during the recovery: {}", Outcomes::of(&steady, ..recovered_at));
-        let outcomes = [steady, returning].map(|load| Outcomes::of(&load, recovered_at..));
-        println!("steady: {}\nreturning: {}", outcomes[0], outcomes[1]);
-        let logs = self.logs();
+        let loads = at_once([steady, returning], Visitors::finish);
+        println!("during the recovery: {}", outcomes(&loads[0], ..recovered_at));
+        let later = [0, 1].map(|load| outcomes(&loads[load], recovered_at..));
+        println!("steady: {}\nreturning: {}", later[0], later[1]);
+        let logs = logs(&self.nodes);
         logs.lines().filter(|line| line.contains(CLOSED)).for_each(|line| println!("{line}"));
-        assert!(outcomes.iter().all(|load| 20 * load.lost <= load.offered), "{logs}");
+        assert!(later.iter().all(|visits| loses_at_most(visits, 5)), "{logs}");
         assert_eq!(logs.matches(CLOSED).count(), 1, "{logs}");
     }
 }
@@ -228,12 +205,12 @@ fn visitors_are_served_while_the_publisher_is_frozen_and_it_gets_its_points_back
     cluster.wait_for_hsdirs(&[0, 1, 2]);
     cluster.visit();
     let nodes = &cluster.nodes;
-    let frozen = agreed(nodes, "a node publishes", || nodes.iter().find(|node| node.publishes()));
-    cluster.assert_recovery(|| frozen.service.signal(Signal::SIGSTOP));
-    frozen.service.signal(Signal::SIGCONT);
+    let frozen = agreed(nodes, "a node publishes", || publisher(nodes));
+    cluster.assert_recovery(|| frozen.signal(Signal::SIGSTOP));
+    frozen.signal(Signal::SIGCONT);
     // C tor avoids a closed point for two minutes, unless it gets a new identity.
     let mut control = cluster.visitors[0].control().expect("the client answers");
-    let streams = || sum_of_instances(&frozen.service.service_status(), "streams_total");
+    let streams = || frozen.main()["instances"].sum("streams_total");
     let before = streams();
     agreed(nodes, "the node serves a visitor again", || {
         control.new_identity().ok()?;
@@ -246,22 +223,22 @@ fn an_upgrade_closes_no_point_and_an_eviction_replaces_the_points_without_losing
     let cluster = RoughCluster::start(3);
     let drawn = cluster.draw("calm", None);
     cluster.visit();
-    let load = OpenLoop::start(&cluster.visitors[1..], cluster.onion(), 1);
+    let load = Visitors::pages(&cluster.visitors[1..], cluster.onion(), 1);
     let nodes = &cluster.nodes;
-    take_over(&cluster.machines[drawn].lab, &nodes[drawn].service);
-    last_for(RECOVERY_SECONDS);
-    let renewals = || cluster.logs().matches("replaces its published introduction points").count();
-    assert_eq!(renewals(), 0, "{}", cluster.logs());
+    nodes[drawn].take_over();
+    pause(secs(RECOVERY_SECONDS));
+    let renewals = || logs(nodes).matches("replaces its published introduction points").count();
+    assert_eq!(renewals(), 0, "{}", logs(nodes));
     let shared = agreed(nodes, "a descriptor", || cluster.fetch_point_keys());
     let published = named(nodes, 1)[0];
     let evicted = (0..3).find(|number| ![drawn, published].contains(number));
-    nodes[published].order(&["evict", NAMES[evicted.expect("there are three nodes")]]);
+    nodes[published].ask(["cluster", "evict", NAMES[evicted.expect("there are three nodes")]]);
     agreed(nodes, "the descriptor has only new points", || {
         cluster.fetch_point_keys().filter(|keys| keys.is_disjoint(&shared))
     });
-    last_for(RECOVERY_SECONDS);
-    let outcomes = Outcomes::of(&load.finish(), ..);
-    println!("{outcomes}");
-    assert_eq!(renewals(), 2, "{}", cluster.logs());
-    assert!(outcomes.lost == 0 && !cluster.logs().contains(CLOSED), "{}", cluster.logs());
+    pause(secs(RECOVERY_SECONDS));
+    let visits = outcomes(&load.finish(), ..);
+    println!("{visits}");
+    assert_eq!(renewals(), 2, "{}", logs(nodes));
+    assert!(visits.lost() == 0 && !logs(nodes).contains(CLOSED), "{}", logs(nodes));
 }

@@ -1,16 +1,12 @@
 //! The disk of the state directory freezes, as it does for a snapshot of a virtual machine.
 
-use std::net::TcpListener;
 use std::path::Path;
 use std::time::Duration;
 
-use nix::sys::signal::Signal;
-use rustbalance_lab::client::fresh_user;
-use rustbalance_lab::{Lab, Size, skipped, wait_until};
-use rustbalance_types::clock;
-use support::disk::SmallDisk;
+use kit::{Config, Json as _, Place, Process, SmallDisk, clock, echo, echoes, fresh_user, reaches};
 use support::introducer::{Introducer, Meeting};
-use support::service::{Service, Spec, echo, echoes, reaches, state_dir, sum_of_instances};
+
+use crate::common::{full_lab, new_client, secs, small_lab, start_again};
 
 /// arti writes its guards once a minute. The freeze begins this long after such a write, and so
 /// covers the next one.
@@ -27,32 +23,33 @@ fn frozen_threads(pid: u32) -> Vec<String> {
     threads.flatten().filter_map(|thread| name_if_frozen(&thread.path())).collect()
 }
 
-fn start_on(disk: &SmallDisk, lab: &Lab, spec: &Spec) -> Service {
-    Service::start_in(lab, spec, tempfile::tempdir_in(disk.path()).expect("the disk has room"))
+/// Waits until three replays were refused, and returns the introductions that were accepted.
+fn accepted(service: &Process) -> u64 {
+    let refused = |main: &kit::Value| main["instances"].sum("replays_refused_total");
+    let main = service.wait_for_main("replays are refused", 90, |main| refused(main) >= 3);
+    main["instances"].sum("introductions_total") - refused(&main)
 }
 
 /// With one stack, whose tasks run on the control core, and with a second one on a data core. The
 /// disk thaws only after every check, so a core that waits for the disk fails the test.
 #[test]
 fn open_streams_go_on_and_new_clients_are_served_while_the_disk_is_frozen() {
-    if !nix::unistd::geteuid().is_root() {
-        return skipped("only root can mount an image");
+    if kit::lacks_root("mounting an image") {
+        return;
     }
-    let lab = Lab::shared(Size::Full).expect("a lab can be had");
-    let client = lab.client("frozen").expect("a client starts");
-    let client = client.with_timeout(Duration::from_secs(20));
-    for turbo_lines in ["", "stacks = 2"] {
+    let lab = full_lab();
+    let client = new_client(&lab, "frozen").with_timeout(secs(20));
+    for stacks in ["", "turbo.stacks = 2"] {
         let disk = SmallDisk::mount_image(256);
-        let turbo_lines = turbo_lines.to_owned();
-        let spec = Spec { backends: vec![echo()], turbo_lines, ..Spec::default() };
-        let service = start_on(&disk, &lab, &spec);
-        let open = || client.stream(&service.onion, 80, &fresh_user()).expect("it serves");
+        let config = Config::new().backends([echo()]).with(stacks);
+        let service = config.start_in(&lab, &Place::below(disk.path()));
+        let open = || service.expect(client.stream(&service.onion, 80, &fresh_user()));
         let mut streams = [(); 6].map(|()| open());
         // Only arti's periodic task writes this file.
-        let file = state_dir(&service).join("arti/state/state/circuit_timeouts.json");
+        let file = service.state("arti/state/state/circuit_timeouts.json");
         let age = || clock::wall().duration_since(file.metadata().ok()?.modified().ok()?).ok();
-        let is_due = |age: &Duration| (FREEZE_AFTER..Duration::from_secs(58)).contains(age);
-        wait_until("arti is about to write", 150, || age().filter(is_due)).expect("it writes");
+        let is_due = |age: &Duration| (FREEZE_AFTER..secs(58)).contains(age);
+        service.wait_until("arti is about to write", 150, || age().filter(is_due));
 
         let freeze = disk.freeze();
         let begun = clock::now();
@@ -73,44 +70,29 @@ fn open_streams_go_on_and_new_clients_are_served_while_the_disk_is_frozen() {
         assert!(frozen.iter().any(|name| name == "disk"), "{frozen:?}");
         assert!(!frozen.iter().any(|name| name.starts_with("data-")), "{frozen:?}");
         assert!(reaches(&client, &service.onion), "{}", service.log());
-        assert_eq!(sum_of_instances(&service.service_status(), "queue_full_total"), 0);
+        assert_eq!(service.main()["instances"].sum("queue_full_total"), 0);
     }
 }
 
 /// The introducer repeats one message, and sends it first while the disk is frozen.
 #[test]
 fn a_message_from_a_freeze_is_refused_as_a_replay_after_a_later_crash() {
-    if !nix::unistd::geteuid().is_root() {
-        return skipped("only root can mount an image");
+    if kit::lacks_root("mounting an image") {
+        return;
     }
-    let lab = Lab::shared(Size::Small).expect("a lab can be had");
-    let client = lab.client("replays").expect("a client starts");
+    let lab = small_lab();
+    let client = new_client(&lab, "replays");
     let disk = SmallDisk::mount_image(256);
-    let spec = Spec { instances: 1, ..Spec::default() };
-    let mut service = start_on(&disk, &lab, &spec);
-    client.fetch_fresh(&service.onion, 80, "/").expect("it serves");
-    let nowhere = TcpListener::bind("127.0.0.1:0").expect("loopback has ports");
-    let meeting = Meeting::Repeated(nowhere.local_addr().expect("the socket is bound"));
+    let mut service = Config::new().instances(1).start_in(&lab, &Place::below(disk.path()));
+    service.serves(&client);
     let freeze = disk.freeze();
-    let replays = Introducer::start(&lab, &client, &service.onion, meeting, Duration::from_secs(1));
-    wait_until("the message is repeated", 40, || (replays.sent() >= 3).then_some(()))
-        .unwrap_or_else(|error| panic!("{error}: {}", replays.failure()));
+    let replays = Introducer::start(&lab, &client, &service.onion, Meeting::Repeated, secs(1));
+    replays.wait_until_sent(3);
     drop(freeze);
-    let accepted = |service: &Service| {
-        let refused_of_all = || {
-            let status = service.try_status()?["services"][0].clone();
-            let refused = sum_of_instances(&status, "replays_refused_total");
-            (refused >= 3).then(|| sum_of_instances(&status, "introductions_total") - refused)
-        };
-        wait_until("replays are refused", 90, refused_of_all)
-            .unwrap_or_else(|error| panic!("{error}\n{}", service.log()))
-    };
     // The thread `disk` keeps its order, so this client's tag follows those from the freeze.
-    client.fetch_fresh(&service.onion, 80, "/").expect("it serves");
+    service.serves(&client);
     assert!(accepted(&service) >= 3, "two clients and the first message");
-    service.signal(Signal::SIGKILL);
-    service.wait(30);
-    let service = Service::start_in(&lab, &spec, service.take_dir());
-    wait_until("every message is refused", 90, || (accepted(&service) == 0).then_some(()))
-        .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
+    service.kill();
+    start_again(&lab, &mut service);
+    service.wait_until("every message is refused", 90, || accepted(&service) == 0);
 }

@@ -1,8 +1,11 @@
 //! Both guards are flooded with handshakes: a CREATE waits or is refused, and all other cells pass.
 
+use kit::{assert_lacks, pause};
 use rustbalance_lab::rough::FLOODED;
-use support::rough::{Outcomes, RoughService, last_for};
-use support::service::sum_of_instances;
+use support::rough::RoughService;
+
+use super::{assert_full_service, count_creates};
+use crate::common::{outcomes, secs};
 
 /// Seconds of load in which the service may find a fault, as in `vanguards`.
 const LEARNING: u64 = 20;
@@ -19,22 +22,17 @@ fn start_with_slow_guards() -> RoughService {
 fn a_vanguard_that_hangs_behind_slow_guards_gets_under_five_circuits_in_a_hundred() {
     let site = start_with_slow_guards();
     let layer = site.rough.vanguards(2);
-    let received = || Vec::from_iter(layer.iter().map(|relay| relay.creates().received));
     let load = site.load();
-    last_for(10);
+    pause(secs(10));
     // A frozen relay would not count its circuits.
     layer[0].cannot_extend(true);
-    let learned = last_for(LEARNING);
-    let before = received();
-    last_for(COUNTING);
-    let circuits = Vec::from_iter(received().iter().zip(before).map(|(now, then)| now - then));
-    let requests = load.finish();
-    let all = Outcomes::of(&requests, ..);
-    let outcomes = Outcomes::of(&requests, learned..);
-    println!("{all}; from {LEARNING} s on {outcomes}; circuits of the layer: {circuits:?}");
+    let learned = pause(secs(LEARNING));
+    let circuits = count_creates(layer, COUNTING);
+    let visits = load.finish();
+    let (all, clients) = (outcomes(&visits, ..), outcomes(&visits, learned..));
+    println!("{all}; from {LEARNING} s on {clients}; circuits of the layer: {circuits:?}");
     assert!(20 * circuits[0] < circuits.iter().sum(), "{circuits:?}");
-    assert!(outcomes.is_full_service(), "{outcomes}\n{}", site.service.log());
-    assert_eq!(site.relays_added(), [].into());
+    assert_full_service(&site, &clients);
 }
 
 #[test]
@@ -43,15 +41,14 @@ fn slow_guards_that_refuse_half_of_the_circuits_hold_no_client_back() {
     let guards = site.rough.guards();
     guards.iter().for_each(|guard| guard.refuse(500));
     let load = site.load();
-    last_for(LEARNING + COUNTING);
-    let outcomes = Outcomes::of(&load.finish(), ..);
+    pause(secs(LEARNING + COUNTING));
+    let clients = outcomes(&load.finish(), ..);
     let creates = Vec::from_iter(guards.iter().map(|guard| guard.creates()));
-    let throttled = sum_of_instances(&site.service.service_status(), "rendezvous_braked_total");
-    println!("{outcomes}; {throttled} held back; {creates:?}");
+    let throttled: u64 = site.service.counts("rendezvous_braked_total").iter().sum();
+    println!("{clients}; {throttled} held back; {creates:?}");
     assert!(creates.iter().all(|creates| creates.refused > 20), "{creates:?}");
-    let log = site.service.log();
-    assert!(throttled == 0 && !log.contains("a guard refuses circuits"), "{throttled}\n{log}");
-    assert!(outcomes.is_full_service(), "{outcomes}\n{log}");
-    assert_eq!(site.relays_added(), [].into());
+    assert_eq!(throttled, 0, "{}", site.service.log());
+    assert_lacks(&site.service.log(), &["a guard refuses circuits"]);
+    assert_full_service(&site, &clients);
     assert_eq!(site.marked_by(), [""; 0]);
 }

@@ -4,10 +4,11 @@
 use std::io::{Read as _, Write as _};
 use std::os::unix::net::UnixListener;
 
-use rustbalance_lab::client::fresh_user;
+use kit::{Config, Json as _, Place, fresh_user, pause};
 use rustbalance_lab::rough::RoughOptions;
-use support::rough::{RoughService, last_for};
-use support::service::Spec;
+use support::rough::RoughService;
+
+use crate::common::secs;
 
 /// Five full queues at one guard make it refuse our address.
 const DOWNLOADS: usize = 12;
@@ -18,19 +19,12 @@ const BYTES: usize = 1_500_000;
 /// download grows, so the machine need not carry such downloads. `more` are further parameters. On
 /// each circuit, the backend ends `short_streams` further streams while the window is full.
 fn stall(more: &str, short_streams: usize) -> (usize, u64, bool) {
-    let dir = tempfile::tempdir().expect("a temporary directory can be made");
-    let socket = dir.path().join("backend");
-    let backend = UnixListener::bind(&socket).expect("the directory is writable");
-    let spec = Spec {
-        port_lines: format!(
-            "[[service.port]]\nvirtual = 81\nbackends = [\"unix:{}\"]",
-            socket.display()
-        ),
-        turbo_lines: format!("[arti.override_net_params]\ncc_cwnd_init = 1700\n{more}"),
-        ..Spec::default()
-    };
-    let site =
-        RoughService::start_with(RoughOptions { quiet: true, ..RoughOptions::default() }, spec);
+    let place = Place::new();
+    let backend = UnixListener::bind(place.path("backend")).expect("the directory is writable");
+    let config = Config::new()
+        .add_port(81, format!("unix:{}", place.name("backend")))
+        .with(format!("[arti.override_net_params]\ncc_cwnd_init = 1700\n{more}"));
+    let site = RoughService::start_with(RoughOptions::default(), config);
     let open = |user: &String| {
         let stream = site.clients[0].stream(&site.service.onion, 81, user);
         (stream.expect("the service serves"), backend.accept().expect("the stream arrives").0)
@@ -46,16 +40,16 @@ fn stall(more: &str, short_streams: usize) -> (usize, u64, bool) {
             scope.spawn(move || backend.write_all(&vec![7; BYTES]));
             scope.spawn(move || client.read_exact(&mut vec![0; BYTES]).is_ok())
         }));
-        last_for(1);
+        pause(secs(1));
         drop(short_backends);
-        last_for(2);
+        pause(secs(2));
         second.iter().for_each(|relay| relay.thaw().expect("the relay runs"));
         let results = downloads.into_iter().map(|download| download.join().expect("none panics"));
         results.filter(|is_whole| *is_whole).count()
     });
     let closed = &site.service.status()["network"]["circuits_closed_total"]["resource_limit"];
     assert_eq!(site.relays_added(), [].into());
-    (whole, closed.as_u64().expect("the cause is counted"), !site.marked_by().is_empty())
+    (whole, closed.number(), !site.marked_by().is_empty())
 }
 
 #[test]

@@ -2,57 +2,22 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::process::Child;
-use std::time::Duration;
 
-use nix::sys::signal::{Signal, kill};
-use rustbalance_lab::open_loop::OpenLoop;
-use rustbalance_lab::{Lab, Latency, Log, Size, skipped, wait_until};
-use rustbalance_types::clock;
+use kit::{Config, Lab, Process, Signal, assert_has, assert_lacks, clock};
+use rustbalance_lab::Latency;
 use support::recovery::served_again;
-use support::service::{Service, Spec, state_dir};
-use support::upgrading::process;
 
-const RATIONED: &str = "circuits are rationed";
+use crate::common::{full_lab, new_client, offer, pattern_backend, secs, visitors};
 
-/// A process that was started with `--take-over`, as a second container is. Killed when dropped.
-struct NewProcess {
-    child: Child,
-    log: Log,
-}
-
-impl NewProcess {
-    /// While the file `hold` exists, the process does not finish the upgrade.
-    fn start(lab: &Lab, service: &Service, hold: Option<&Path>) -> NewProcess {
-        let mut command = lab.command(support::binary());
-        command.args(["run", "--take-over", "--config"]);
-        command.arg(state_dir(service).with_file_name("rustbalance.toml"));
-        command.envs(hold.map(|file| ("RUSTBALANCE_FAULT", format!("unready:{}", file.display()))));
-        let (child, log) = lab.spawn_logged(&mut command).expect("the binary was built");
-        NewProcess { child, log }
-    }
-
-    fn wait_for(&self, text: &str) {
-        wait_until(text, 120, || self.log.text().contains(text).then_some(()))
-            .unwrap_or_else(|error| panic!("{error}\n{}", self.log.text()));
-    }
-
-    fn signal(&self, signal: Signal) {
-        kill(process(self.child.id().into()), signal).expect("it runs");
-    }
-}
-
-impl Drop for NewProcess {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
+/// Starts a process with `--take-over`, as a second container is started.
+fn start_new(lab: &Lab, old: &Process, config: Config) -> Process {
+    config.argument("--take-over").launch(lab, &old.place)
 }
 
 /// The files of a service's points.
-fn stored_points(service: &Service) -> BTreeSet<PathBuf> {
+fn stored_points(service: &Process) -> BTreeSet<PathBuf> {
     let list = |directory: &Path| std::fs::read_dir(directory).into_iter().flatten().flatten();
-    let files = list(&state_dir(service).join("points")).flat_map(|address| list(&address.path()));
+    let files = list(&service.state("points")).flat_map(|address| list(&address.path()));
     files.map(|file| file.path()).collect()
 }
 
@@ -60,33 +25,30 @@ fn stored_points(service: &Service) -> BTreeSet<PathBuf> {
 /// a point, and serve a client that has the old descriptor. C tor's client avoids a failed point
 /// for two minutes.
 fn old_process_fails(signal: Signal, step: &str) -> String {
-    let lab = Lab::shared(Size::Full).expect("a lab can be had");
-    let service = Service::start(&lab, &Spec { instances: 1, ..Spec::default() });
-    let client = lab.client("returning").expect("a client starts");
-    let client = client.with_timeout(Duration::from_secs(15));
+    let lab = full_lab();
+    let service = Config::new().instances(1).start(&lab);
+    let client = new_client(&lab, "returning").with_timeout(secs(15));
     served_again(&client, &service, 60);
     let has_all = || Some(stored_points(&service)).filter(|points| points.len() == 3);
-    let before = wait_until("the points are stored", 60, has_all).expect("they are published");
-    let hold = tempfile::NamedTempFile::new().expect("a temporary file can be made");
-    let new = NewProcess::start(&lab, &service, Some(hold.path()));
-    new.wait_for(step);
+    let before = service.wait_until("the points are stored", 60, has_all);
+    // While this file exists, the new process does not finish the upgrade.
+    let hold = service.place.write("hold", "");
+    let held = service.config.clone().fault(format!("unready:{}", hold.display()));
+    let new = start_new(&lab, &service, held);
+    new.wait_until(step, 120, || format!("\n{}", new.log()).contains(step));
     // While the new process is stopped, the client tries every point in vain.
     new.signal(Signal::SIGSTOP);
     service.signal(signal);
     client.fetch_fresh(&service.onion, 80, "/").expect_err("no process serves");
-    drop(hold);
+    std::fs::remove_file(hold).expect("the file is ours");
     new.signal(Signal::SIGCONT);
     let resumed = clock::now();
-    let is_served = || client.fetch_fresh(&service.onion, 80, "/").ok();
-    wait_until("the client is served", 75, is_served)
-        .unwrap_or_else(|error| panic!("{error}\n{}", new.log.text()));
+    new.wait_until("the client is served", 75, || client.fetch_fresh(&service.onion, 80, "/").ok());
     println!("served {:?} after the new process went on", clock::since(resumed));
-    let is_renewed = || (stored_points(&service).difference(&before).count() > 0).then_some(());
-    wait_until("a point is replaced", 60, is_renewed)
-        .unwrap_or_else(|error| panic!("{error}\n{}", new.log.text()));
-    assert!(stored_points(&service).is_superset(&before), "{}", new.log.text());
+    new.wait_until("a point is replaced", 60, || !stored_points(&service).is_subset(&before));
+    assert!(stored_points(&service).is_superset(&before), "{}", new.log());
     served_again(&client, &service, 60);
-    new.log.text()
+    new.log()
 }
 
 #[test]
@@ -111,48 +73,41 @@ fn the_links_of_an_old_process_that_hangs_are_replaced() {
 /// pod. The second goes into another one, and the first namespace then loses its network.
 #[test]
 fn links_pass_within_a_network_namespace_and_not_into_another() {
-    if !nix::unistd::geteuid().is_root() {
-        return skipped("a network namespace needs root");
+    if kit::lacks_root("a network namespace") {
+        return;
     }
-    let lab = Lab::shared(Size::Full).expect("a lab can be had");
-    let pages = lab.pattern_backend().expect("the lab's directory is writable");
+    let lab = full_lab();
+    let config = Config::new().backends([pattern_backend(&lab)]).with("drain_s = 3");
     let namespace = || lab.far(Latency::ms(5, 0)).expect("root can make a namespace");
     let (first, first_network) = namespace();
     let (second, second_network) = namespace();
-    let top_lines = "drain_s = 3".to_owned();
-    let spec = Spec { backends: vec![pages], top_lines, ..Spec::default() };
-    let service = Service::start(&first, &spec);
-    let client = lab.client("containers").expect("a client starts");
-    let load = OpenLoop::start(&[client], &service.onion, 1);
-    let wait_for_clients = |count: usize| {
-        let enough = load.offered() + count;
-        wait_until("clients come", 60, || (load.offered() >= enough).then_some(())).expect("load");
-    };
-    wait_for_clients(5);
+    let service = config.start(&first);
+    let load = visitors(&new_client(&lab, "containers"), &service.onion, 1);
+    offer(&load, 5, 60);
 
     let before = first_network.reached();
-    let beside = NewProcess::start(&first, &service, None);
-    beside.wait_for("the old process has ended");
-    assert!(!service.log().contains(RATIONED), "{}", service.log());
+    let beside = start_new(&first, &service, config.clone());
+    beside.wait_for_log("the old process has ended", 120);
+    assert_lacks(&service.log(), &["circuits are rationed"]);
     let later = first_network.reached().split_off(before.len());
     assert!(!later.iter().any(|relay| before.contains(relay)), "{before:?}, then {later:?}");
 
-    let elsewhere = NewProcess::start(&second, &service, None);
-    elsewhere.wait_for("took over: ");
-    let log = elsewhere.log.text();
-    assert!(log.contains("another network namespace") && !log.contains("using the links"), "{log}");
+    let elsewhere = start_new(&second, &service, config);
+    elsewhere.wait_for_log("took over: ", 120);
+    let log = elsewhere.log();
+    assert_has(&log, &["another network namespace"]);
+    assert_lacks(&log, &["using the links"]);
     assert!(!second_network.reached().is_empty(), "{log}");
     // The old process has rationed its circuits from the start, and not only at its end.
-    beside.wait_for("the new process opens links in another way");
-    elsewhere.wait_for("the old process takes no new clients");
-    elsewhere.wait_for("the old process has ended");
+    beside.wait_for_log("the new process opens links in another way", 120);
+    elsewhere.wait_for_log("the old process takes no new clients", 120);
+    elsewhere.wait_for_log("the old process has ended", 120);
     drop(first_network);
-    wait_for_clients(10);
+    offer(&load, 10, 60);
 
-    let mut requests = load.finish();
-    let failed: Vec<_> = requests.iter().filter_map(|one| one.result.as_ref().err()).collect();
-    assert!(failed.is_empty(), "{failed:?}\n{}", elsewhere.log.text());
-    requests.sort_by_key(|request| request.ended);
-    let gap = requests.windows(2).map(|pair| pair[1].ended - pair[0].ended).max();
-    println!("{} requests, none failed; longest time between two pages: {gap:?}", requests.len());
+    let mut visits = load.finish();
+    assert_eq!(visits.lost(), 0, "{visits}\n{}", elsewhere.log());
+    visits.0.sort_by_key(|visit| visit.ended);
+    let gap = visits.windows(2).map(|pair| pair[1].ended - pair[0].ended).max();
+    println!("{visits}; longest time between two pages: {gap:?}");
 }

@@ -1,15 +1,13 @@
 //! Web servers that drop packets or hang, in a cluster without health checks.
 
 use std::net::TcpListener;
-use std::process::Command;
 
-use rustbalance_lab::open_loop::fetch_page;
-use rustbalance_lab::wait_until;
-use support::nodes::{Node, agreed};
-use support::service::state_dir;
+use kit::cluster::{all, named};
+use kit::{Process, fetch_page};
 
-use super::super::partition::{between, between_ports, drop_packets, load_rules, sent_by};
 use super::{DrawnCluster, RECOVERY_SECONDS_MAX};
+use crate::cluster::logs;
+use crate::cluster::partition::{between, between_ports, drop_packets, load_rules, sent_by};
 
 impl DrawnCluster {
     /// Returns the matches of nftables for the packets from these nodes to the web server.
@@ -20,31 +18,26 @@ impl DrawnCluster {
 
     /// Sends new visitors, lost or not, until `is_done`.
     fn visit_until(&self, what: &str, is_done: impl Fn() -> bool) {
-        let done = wait_until(what, RECOVERY_SECONDS_MAX, || {
+        self.wait_until(what, RECOVERY_SECONDS_MAX, || {
             let _ = fetch_page(&self.newcomer(), &self.onion);
-            is_done().then_some(())
+            is_done()
         });
-        done.unwrap_or_else(|error| panic!("{error}\n{}", self.logs()));
     }
 
     /// Asserts that the drawn node has stayed ready and published, and waits until it serves again.
     fn drawn_node_returns(&self) {
         let drawn = &self.nodes[self.drawn[0]];
-        let status = drawn.service.try_status().expect("the node runs");
-        assert_eq!(status["ready"], true, "{}", self.logs());
-        assert_eq!(support::nodes::named(&self.nodes, 1), self.drawn);
-        assert!(cluster_works(drawn), "{}", self.logs());
-        let answered = || drawn.service.service_status()["answers"]["answered_total"].as_u64();
+        assert_eq!(drawn.status()["ready"], true, "{}", logs(&self.nodes));
+        assert_eq!(named(&self.nodes, 1), self.drawn);
+        assert!(cluster_works(drawn), "{}", logs(&self.nodes));
+        let answered = || drawn.main()["answers"]["answered_total"].as_u64();
         let before = answered();
         self.visit_until("the drawn node serves again", || answered() > before);
     }
 }
 
-/// Whether `cluster status` succeeds.
-fn cluster_works(node: &Node) -> bool {
-    let mut status = Command::new(support::binary());
-    status.args(["cluster", "status", "--socket"]).arg(state_dir(&node.service).join("admin.sock"));
-    status.output().expect("the binary was built").status.success()
+fn cluster_works(node: &Process) -> bool {
+    node.run("cluster status").code == 0
 }
 
 #[test]
@@ -82,16 +75,13 @@ fn only_a_standby_that_is_cut_off_reaches_a_web_server() {
 fn cluster_status_fails_while_no_node_reaches_a_web_server() {
     let Some(cluster) = DrawnCluster::of(3) else { return };
     let nodes = &cluster.nodes;
-    agreed(nodes, "the cluster works", || nodes.iter().all(cluster_works).then_some(()));
+    all(nodes, "the cluster works", cluster_works);
     drop_packets(&cluster.packets_to_backend(&[0, 1, 2]));
     cluster.visit_until("each node says so", || !nodes.iter().any(cluster_works));
-    for node in nodes {
-        let status = node.service.try_status().expect("the node runs");
-        assert_eq!(status["cluster"]["unserved"][0], "main", "{}", cluster.logs());
-        assert_eq!(status["ready"], true, "{}", cluster.logs());
+    for status in nodes.iter().map(Process::status) {
+        assert_eq!(status["cluster"]["unserved"][0], "main", "{}", logs(nodes));
+        assert_eq!(status["ready"], true, "{}", logs(nodes));
     }
     drop_packets(&[]);
-    agreed(nodes, "it works again, without a visitor", || {
-        nodes.iter().all(cluster_works).then_some(())
-    });
+    all(nodes, "it works again, without a visitor", cluster_works);
 }

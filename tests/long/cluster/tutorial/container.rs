@@ -3,9 +3,12 @@
 
 use std::io::{Read as _, Write as _};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
-use rustbalance_lab::{Lab, repository, wait_until};
+use kit::{Found, Lab, Place, Program, Value, repository, wait_until};
+
+/// The package's configuration file, on a container's disk.
+pub(crate) const CONFIG: &str = "etc/rustbalance/rustbalance.toml";
 
 /// Longest that a command may take.
 const COMMAND_SECONDS_MAX: &str = "300";
@@ -16,14 +19,22 @@ const PASSPHRASE: &str = "correct horse battery staple";
 /// A container; its processes and files end when it is dropped.
 pub(crate) struct Container {
     pub name: &'static str,
-    disk: tempfile::TempDir,
+    disk: Place,
     /// The root of systemd's cgroups.
     cgroup: PathBuf,
     /// The parent of systemd, while the container runs.
-    unshare: Option<Child>,
+    unshare: Option<Program>,
 }
 
 impl Container {
+    /// Gives the calling thread a network of its own, and makes containers. Returns `None`, and the
+    /// test is skipped, where that is refused.
+    pub(crate) fn in_own_network<const N: usize>(names: [&'static str; N]) -> Option<[Self; N]> {
+        crate::common::own_network()?;
+        let made: std::io::Result<Vec<_>> = names.into_iter().map(Container::new).collect();
+        made.map_err(|refused| kit::skipped(format!("no cgroup: {refused}"))).ok()?.try_into().ok()
+    }
+
     /// Makes a container that is switched off.
     ///
     /// # Errors
@@ -36,7 +47,9 @@ impl Container {
         let (mount, own) = mount.zip(own).ok_or(std::io::ErrorKind::Unsupported)?;
         let cgroup = mount.join(own).join(format!("rustbalance-{}-{name}", std::process::id()));
         std::fs::create_dir(&cgroup)?;
-        Ok(Container { name, disk: tempfile::tempdir()?, cgroup, unshare: None })
+        let disk = Place::new();
+        disk.set_mode("", 0o755);
+        Ok(Container { name, disk, cgroup, unshare: None })
     }
 
     pub(crate) fn boot(&mut self, lab: &Lab) {
@@ -46,24 +59,20 @@ impl Container {
         let mut command = Command::new("sh");
         command.args(["-ec", script]).arg(&self.cgroup);
         command.arg(repository().join("tests/long/cluster/tutorial/boot")).arg(self.name);
-        command.arg(self.disk.path()).arg(support::binary()).arg(repository().join("packaging"));
-        let unshare = self.unshare.insert(command.stdin(Stdio::null()).spawn().expect("sh runs"));
-        lab.keep(unshare.id()).expect("it runs");
+        command.arg(self.disk.path(".")).arg(kit::binary()).arg(repository().join("packaging"));
+        self.unshare = Some(lab.spawn(&mut command));
         // Until the script has become systemd, its root may still be this machine's.
         let has_booted = || {
             let process = Path::new("/proc").join(self.init()?);
             let is_systemd = std::fs::read(process.join("comm")).ok()? == b"systemd\n";
             (is_systemd && process.join("root").join("run/systemd/private").exists()).then_some(())
         };
-        wait_until("systemd runs", 60, has_booted).expect("the container boots");
+        self.wait_until("systemd runs", 60, has_booted);
     }
 
     /// Kills all processes at once.
     pub(crate) fn power_off(&mut self) {
-        if let Some(mut unshare) = self.unshare.take() {
-            let _ = unshare.kill();
-            let _ = unshare.wait();
-        }
+        self.unshare = None;
         let mut remove = Command::new("find");
         remove.arg(&self.cgroup).args(["-depth", "-type", "d", "-delete"]);
         let _ = wait_until("the processes have ended", 60, || {
@@ -73,7 +82,31 @@ impl Container {
 
     /// Returns the path, on this machine, of a file on the container's disk.
     pub(crate) fn path(&self, file: &str) -> PathBuf {
-        self.disk.path().join(file)
+        self.disk.path(file)
+    }
+
+    pub(crate) fn append(&self, file: &str, text: &str) {
+        let file = std::fs::File::options().create(true).append(true).open(self.path(file));
+        file.and_then(|mut file| file.write_all(text.as_bytes())).expect("there is room");
+    }
+
+    /// Returns the status of the package's unit, or null while it does not answer.
+    pub(crate) fn status(&self) -> Value {
+        let socket = self.path("var/lib/rustbalance/admin.sock");
+        kit::api(&socket, "GET /api/v1/status", "", 15).unwrap_or_default()
+    }
+
+    #[track_caller]
+    pub(crate) fn wait_until<F: Found>(
+        &self,
+        what: &str,
+        seconds: u64,
+        mut is: impl FnMut() -> F,
+    ) -> F::Value {
+        match wait_until(what, seconds, || is().found()) {
+            Ok(value) => value,
+            Err(error) => panic!("{error}\n{}", self.status()),
+        }
     }
 
     /// Runs a line of the shell as root on a terminal, and answers its questions. Returns its
@@ -109,7 +142,7 @@ impl Container {
 
     /// Returns the process id of the container's PID 1.
     fn init(&self) -> Option<String> {
-        let children = format!("/proc/{0}/task/{0}/children", self.unshare.as_ref()?.id());
+        let children = format!("/proc/{0}/task/{0}/children", self.unshare.as_ref()?.pid());
         std::fs::read_to_string(children).ok()?.split_whitespace().next().map(str::to_owned)
     }
 }
@@ -121,10 +154,11 @@ fn asks_for_passphrase(line: &str) -> bool {
 
 impl Drop for Container {
     fn drop(&mut self) {
+        let console = self.unshare.as_ref().map(Program::log).unwrap_or_default();
         self.power_off();
         if std::thread::panicking() {
             let log = std::fs::read_to_string(self.path("var/log/rustbalance"));
-            println!("{}:\n{}", self.name, log.unwrap_or_default());
+            println!("{}:\n{console}{}", self.name, log.unwrap_or_default());
         }
     }
 }

@@ -5,13 +5,13 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use kit::{Json as _, eventually, pause};
 use rand::random_range;
 use rustbalance_lab::limited::RELAY_KB_MIN;
 use rustbalance_lab::quota::Quotas;
 use rustbalance_lab::rough::RoughRelay;
-use rustbalance_lab::wait_until;
 use support::introducer::{Introducer, Meeting};
-use support::rough::{RoughService, last_for};
+use support::rough::RoughService;
 
 use super::visitors::{Backend, upload};
 
@@ -99,8 +99,7 @@ fn limit(relays: Vec<&RoughRelay>, rate: u32) -> (String, ActiveFault<'_>) {
     let set = move |rate| {
         for relay in &relays {
             // A relay's rate holds for its control socket too.
-            let is_set = || relay.limit_bandwidth(rate).ok();
-            wait_until("a relay's new rate", 120, is_set).expect("the relay runs");
+            eventually("a relay's new rate", 120, || relay.limit_bandwidth(rate).ok());
         }
     };
     set(rate);
@@ -126,13 +125,12 @@ fn uploads(site: &RoughService) -> (String, ActiveFault<'_>) {
 fn starve(site: &RoughService) -> (String, ActiveFault<'_>) {
     const SECONDS: u64 = 10;
     let mean_cpu_ms = || {
-        let status = site.service.status();
-        let cores = status["cores"].as_array().expect("the status lists cores");
-        let data = Vec::from_iter(cores.iter().filter(|core| !core["core"].is_null()));
+        let cores = site.service.status()["cores"].take();
+        let data = Vec::from_iter(cores.list().iter().filter(|core| !core["core"].is_null()));
         data.iter().filter_map(|core| core["cpu_ms"].as_f64()).sum::<f64>() / data.len() as f64
     };
     let before = mean_cpu_ms();
-    last_for(SECONDS);
+    pause(Duration::from_secs(SECONDS));
     let needed_percent = (mean_cpu_ms() - before) / (10 * SECONDS) as f64;
     // A cgroup's period is at most a second.
     let percent = (needed_percent * random_range(0.2..0.5)).max(0.1);
@@ -144,7 +142,7 @@ fn starve(site: &RoughService) -> (String, ActiveFault<'_>) {
 fn flood(site: &RoughService) -> (String, ActiveFault<'_>) {
     let machine = &site.clients_machine;
     let silent = machine.listen().expect("the machine has ports");
-    let meeting = Meeting::Nowhere(silent.local_addr().expect("it is bound"));
+    let meeting = Meeting::At(silent.local_addr().expect("it is bound"));
     let (client, onion) = (&site.clients[0], &site.service.onion);
     let start = |_| {
         let start = || Ok(Introducer::start(&machine.lab, client, onion, meeting, Duration::ZERO));
