@@ -1,46 +1,24 @@
 //! Services that are added to the running binary, and services with few introduction points.
 
-use std::path::Path;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use kit::{Config, Json as _, Process, Value, Visitors, echo, echoes, fresh_user, reaches};
 
-use nix::sys::signal::{Signal, kill};
-use rustbalance_lab::client::fresh_user;
-use rustbalance_lab::measure::has_ended;
-use rustbalance_lab::wait_until;
-use serde_json::Value;
+use crate::scene::{Steps as _, assert_all_served, client, echoing, files_with, says, start};
 
-use crate::clients::run;
-use crate::service::{Service, Spec, echo, echoes, reaches, state_dir, sum_of_instances};
-use crate::upgrading::{process, replace, under_requests};
-
-/// The status of the service with this name.
-fn status_of(service: &Service, name: &str) -> Value {
-    let status = service.status();
-    let mut services = status["services"].as_array().into_iter().flatten();
-    services.find(|service| service["name"] == name).expect("the service runs").clone()
+/// Returns the status of the service with this name.
+fn status_of(service: &Process, name: &str) -> Value {
+    let all = service.status()["services"].take();
+    all.list().iter().find(|one| one["name"] == name).expect("the service runs").clone()
 }
 
-/// The instances that have introduction points, each with its number of points.
-fn holders(service: &Service, name: &str) -> Vec<(u64, u64)> {
-    let status = status_of(service, name);
-    let instances = status["instances"].as_array().into_iter().flatten();
-    let points =
-        |instance: &Value| Some((instance["id"].as_u64()?, instance["intro_points"].as_u64()?));
-    let all = instances.map(|instance| points(instance).expect("an instance has these fields"));
-    all.filter(|(_, points)| *points > 0).collect()
-}
-
-fn wait_for_holders(service: &Service, name: &str, count: usize) -> Vec<(u64, u64)> {
-    let are_up = |found: &Vec<(u64, u64)>| {
-        found.len() == count && found.iter().all(|(_, points)| *points == 3)
-    };
-    wait_until("the points are up", 120, || Some(holders(service, name)).filter(are_up))
-        .unwrap_or_else(|error| panic!("{error}\n{:#}", status_of(service, name)))
-}
-
-fn has_file_with(directory: &Path, bytes: &[u8]) -> bool {
-    std::fs::read_dir(directory).into_iter().flatten().flatten().any(|entry| {
-        let contents = std::fs::read(entry.path()).unwrap_or_default();
-        memchr::memmem::find(&contents, bytes).is_some() || has_file_with(&entry.path(), bytes)
+/// Waits until so many instances have three points, and the others none. Returns the former.
+fn wait_for_holders(service: &Process, name: &str, count: usize) -> Vec<u64> {
+    service.wait_until("the points are up", 120, || {
+        let all = status_of(service, name)["instances"].take();
+        let holders = Vec::from_iter(all.list().iter().filter(|one| one["intro_points"] != 0));
+        let are_up = holders.len() == count && holders.iter().all(|one| one["intro_points"] == 3);
+        are_up.then(|| holders.iter().map(|one| one["id"].number()).collect())
     })
 }
 
@@ -48,99 +26,67 @@ fn has_file_with(directory: &Path, bytes: &[u8]) -> bool {
 /// upgrade, costs the configured service none, and leaves neither key nor address on the disk.
 #[test]
 fn an_added_service_serves_through_a_reload_and_an_upgrade_until_it_is_removed() {
-    let (lab, client) = crate::lab();
-    let spec = Spec { instances: 3, top_lines: "drain_s = 3".to_owned(), ..Spec::default() };
-    let service = Service::start(lab, &spec);
-    let port = format!("80={}", echo());
-    let (printed, (fetched, failed)) = under_requests(client, &service.onion, |_| {
-        run(&service, &["service", "add", "mirror", "--port", &port, "--wait"])
-    });
-    assert!(fetched > 0 && failed.is_empty(), "{failed:?}\n{}", service.log());
-    let [onion, key] = printed.lines().collect::<Vec<_>>()[..] else { panic!("{printed}") };
+    let config = Config::new().instances(3).with("drain_s = 3");
+    let service = start(&config);
+    let visitors = Visitors::fetching(client(), &service.onion);
+    let printed = service.ask(format!("service add mirror --port 80={} --wait", echo()));
+    assert_all_served(visitors, &service);
+    let (onion, key) = printed.split_once('\n').expect("an address and a key are printed");
     let before = wait_for_holders(&service, "mirror", 1);
 
-    let is_served = || {
-        let stream = client.stream(onion, 80, &fresh_user());
-        stream.is_ok_and(|mut stream| echoes(&mut stream, 100))
-    };
-    assert!(wait_until("a client is served", 60, || is_served().then_some(())).is_ok());
-    let mut open = client.stream(onion, 80, &fresh_user()).expect("the service is reachable");
-    service.configure(lab, &Spec { service_lines: "intro_instances = 2".to_owned(), ..spec });
-    service.signal(Signal::SIGHUP);
+    service.wait_until_reached(client(), onion);
+    let mut open = service.expect(client().stream(onion, 80, &fresh_user()));
+    service.reload(&config.service("intro_instances = 2"));
     wait_for_holders(&service, "main", 2);
     // An upgrade is refused until the changed service is published.
-    let is_published = || (status_of(&service, "main")["state"] == "ready").then_some(());
-    wait_until("the reload has ended", 120, is_published).expect("the new generation publishes");
-    assert!(
-        echoes(&mut open, 100)
-            && is_served()
-            && client.fetch_fresh(&service.onion, 80, "/").is_ok()
-    );
+    service.wait_for_state("ready", 120);
+    assert!(echoes(&mut open, 100) && reaches(client(), onion));
+    service.visit(1);
     drop(open);
 
-    let replaced = std::thread::scope(|scope| {
-        let replacing = scope.spawn(|| replace(lab, &service));
-        while !replacing.is_finished() {
-            assert!(is_served(), "{}", service.log());
-        }
-        replacing.join().expect("the upgrade does not panic")
+    let mirror = onion.to_owned();
+    let visitors = Visitors::in_a_row(move || {
+        anyhow::ensure!(reaches(client(), &mirror), "the mirror does not echo");
+        Ok(())
     });
-    let new = replaced.unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
+    service.expect(service.try_replace());
+    assert_all_served(visitors, &service);
     assert_eq!(wait_for_holders(&service, "mirror", 1), before);
-    assert!(is_served() && run(&service, &["service", "list"]).contains(onion));
+    assert!(reaches(client(), onion) && service.ask("service list").contains(onion));
 
-    let master = rustbalance_vault::control_port::parse(key.as_bytes()).expect("the key is tor's");
-    let secrets =
-        [&master.to_tor_file_bytes()[32..64], &key.as_bytes()[11..60], &onion.as_bytes()[..56]];
-    for secret in secrets {
-        assert!(!has_file_with(&state_dir(&service), secret));
+    let key = key.strip_prefix("ED25519-V3:").expect("the key has tor's form");
+    let expanded = STANDARD.decode(key).expect("the key is Base64");
+    let state = service.state("");
+    for secret in [&expanded[..32], &key.as_bytes()[..49], &onion.as_bytes()[..56]] {
+        assert_eq!(files_with(&state, secret), 0);
         assert!(memchr::memmem::find(service.log().as_bytes(), secret).is_none());
     }
-    assert!(
-        has_file_with(&state_dir(&service), &service.onion.as_bytes()[..56]),
-        "the search works"
-    );
+    assert!(files_with(&state, &service.onion.as_bytes()[..56]) > 0, "the search works");
 
-    run(&service, &["service", "remove", onion]);
-    let added = state_dir(&service).join("added");
-    let has_no_file =
-        || std::fs::read_dir(&added).expect("it stays").next().is_none().then_some(());
-    wait_until("its files are gone", 60, has_no_file).expect("the service has drained");
-    assert!(!is_served() && client.fetch_fresh(&service.onion, 80, "/").is_ok());
-    kill(process(new), Signal::SIGTERM).expect("the new process runs");
-    wait_until("the process ends", 30, || has_ended(new).then_some(())).expect("it drains");
+    service.ask(["service", "remove", onion]);
+    let left = || service.state("added").read_dir().expect("the directory stays").count();
+    service.wait_until("its files are gone", 60, || left() == 0);
+    assert!(!reaches(client(), onion));
+    service.visit(1);
+    service.end(30);
 }
 
 /// Proves that instances without points serve clients, and that the points move when their instance
 /// leaves.
 #[test]
 fn all_cores_serve_a_service_whose_points_are_on_one_instance() {
-    let (lab, client) = crate::lab();
     // In single onion mode a client goes to the core of its rendezvous point's link.
-    let spec = Spec {
-        instances: 3,
-        backends: vec![echo()],
-        service_lines: "intro_instances = 1".to_owned(),
-        port_lines: "[single_onion]\nenabled = true\nlocation_is_public = true".to_owned(),
-        ..Spec::default()
-    };
-    let service = Service::start(lab, &spec);
-    let [(holder, _)] = wait_for_holders(&service, "main", 1)[..] else { unreachable!("one") };
-    assert_ne!(holder, 0, "the name `main` chooses an instance that `turbo off` removes");
-    let summary = service.service_status()["summary"].to_string();
-    assert!(summary.contains("Aggregating 3/3 Instances"), "{summary}");
-    let serving = || {
-        let status = service.service_status();
-        let instances = status["instances"].as_array().into_iter().flatten();
-        instances.filter(|instance| instance["rendezvous_total"] != 0).count()
-    };
-    let all_serve = || (reaches(client, &service.onion) && serving() == 3).then_some(());
-    wait_until("every instance has served", 120, all_serve)
-        .unwrap_or_else(|error| panic!("{error}\n{:#}", service.service_status()));
+    let service = start(&echoing().instances(3).service("intro_instances = 1").single_onion());
+    let holders = wait_for_holders(&service, "main", 1);
+    assert_ne!(holders, [0], "the name `main` chooses an instance that `turbo off` removes");
+    let summary = service.main()["summary"].take();
+    assert!(says(&summary, "Aggregating 3/3 Instances"), "{summary}");
+    service.wait_until("every instance has served", 120, || {
+        reaches(client(), &service.onion) && !service.counts("rendezvous_total").contains(&0)
+    });
 
-    run(&service, &["turbo", "off"]);
-    assert_eq!(wait_for_holders(&service, "main", 1).len(), 1);
-    let is_served = || reaches(client, &service.onion).then_some(());
-    wait_until("a client is served", 120, is_served).expect("the new points are published");
-    assert!(sum_of_instances(&service.service_status(), "rendezvous_total") > 0);
+    service.ask("turbo off");
+    wait_for_holders(&service, "main", 1);
+    service.wait_until_reached(client(), &service.onion);
+    assert!(service.total("rendezvous_total") > 0);
 }

@@ -1,180 +1,123 @@
 //! What the kernel shows of the data cores, and what happens when a data core dies.
 
 use std::io::{Read as _, Write as _};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
-use rustbalance_lab::client::{Client, fresh_user};
-use rustbalance_lab::{measure, wait_until};
-use rustbalance_types::clock;
-use support::spread::{counts, user_of_each_instance};
+use kit::{Config, Json as _, Place, Process, Program, Signal, Value, eventually};
+use rustbalance_lab::measure::thread_cpu_seconds;
+use support::spread::user_of_each_instance;
 
-use crate::service::{Service, Spec, echo};
+use crate::scene::{
+    NATIVE, Steps as _, client, echoing, has_published, is_uploaded, lab, links_in_use, random,
+    start, timed,
+};
 
-/// Send so much to an echo and read it back.
-fn there_and_back(client: &Client, onion: &str, bytes: usize) {
-    let mut stream = client.stream(onion, 80, &fresh_user()).expect("the service can be reached");
-    let sent = vec![7_u8; bytes];
+/// The system calls that a ring replaces, and its own.
+const CALLS: &str = "trace=io_uring_enter,epoll_wait,epoll_pwait,epoll_pwait2,poll,ppoll,select,\
+    pselect6,read,readv,write,writev,recvfrom,recvmsg,recvmmsg,sendto,sendmsg,sendmmsg";
+
+/// Sends so much to an echo on a new circuit, and reads it back.
+fn there_and_back(service: &Process, bytes: usize) {
+    let (mut stream, sent, mut received) = (service.open(), random(bytes), vec![0; bytes]);
     let mut writer = stream.try_clone().expect("there are descriptors");
-    let writing = std::thread::spawn(move || writer.write_all(&sent));
-    let mut received = vec![0; bytes];
-    stream.read_exact(&mut received).expect("everything comes back");
-    writing.join().expect("no panic").expect("everything was sent");
-    assert!(received.iter().all(|byte| *byte == 7));
+    std::thread::scope(|scope| {
+        scope.spawn(|| writer.write_all(&sent).expect("everything is sent"));
+        stream.read_exact(&mut received).expect("everything comes back");
+    });
+    assert!(received == sent);
 }
 
 #[test]
 fn the_cpu_goes_to_data_cores() {
-    let (lab, client) = crate::lab();
-    let service = Service::start(lab, &Spec { backends: vec![echo()], ..Spec::default() });
-    there_and_back(client, &service.onion, 100_000);
-    let before = measure::thread_cpu_seconds(service.pid());
-    there_and_back(client, &service.onion, 20_000_000);
-    let after = measure::thread_cpu_seconds(service.pid());
-    let spent = |wanted: fn(&str) -> bool| -> f64 {
-        let threads = after.iter().filter(|(name, _)| wanted(name));
+    let service = start(&echoing());
+    there_and_back(&service, 100_000);
+    let before = thread_cpu_seconds(service.pid());
+    there_and_back(&service, 20_000_000);
+    let after = thread_cpu_seconds(service.pid());
+    let spent = |prefix: &str| -> f64 {
+        let threads = after.iter().filter(|(name, _)| name.starts_with(prefix));
         threads.map(|(name, cpu)| cpu - before.get(name).unwrap_or(&0.0)).sum()
     };
-    let (all, data) = (spent(|_| true), spent(|name| name.starts_with("data-")));
+    let (all, data) = (spent(""), spent("data-"));
     assert!(all > 0.1, "{all} CPU seconds say nothing: {after:?}");
     assert!(data >= 0.9 * all, "{data} of {all} CPU seconds are on data cores: {after:?}");
 }
 
-/// Data cores' threads of a process.
-fn data_threads(pid: u32) -> Vec<String> {
-    let tasks = std::fs::read_dir(format!("/proc/{pid}/task")).expect("it runs");
-    let ids = tasks.flatten().map(|task| task.file_name().to_string_lossy().into_owned());
-    ids.filter(|id| {
-        let name = std::fs::read_to_string(format!("/proc/{pid}/task/{id}/comm"));
-        name.is_ok_and(|name| name.starts_with("data-"))
-    })
-    .collect()
-}
-
-/// strace(1) on some threads, for the system calls that a ring replaces.
-fn trace(threads: &[String], output: &std::path::Path) -> Child {
+/// Starts strace(1) on the threads of the two data cores. The calls go to its standard error.
+fn trace(service: &Process) -> Program {
+    let tasks = std::fs::read_dir(format!("/proc/{}/task", service.pid())).expect("it runs");
+    let ids = tasks.flatten().filter_map(|task| task.file_name().into_string().ok());
+    let of =
+        |id: &str, file| std::fs::read_to_string(format!("/proc/{id}/{file}")).unwrap_or_default();
+    let threads = Vec::from_iter(ids.filter(|id| of(id, "comm").starts_with("data-")));
+    assert_eq!(threads.len(), 2, "two instances");
     let mut strace = Command::new("strace");
-    for thread in threads {
-        strace.args(["-p", thread]);
-    }
-    let calls = "trace=io_uring_enter,epoll_wait,epoll_pwait,epoll_pwait2,poll,ppoll,select,\
-                 pselect6,read,readv,write,writev,recvfrom,recvmsg,recvmmsg,sendto,sendmsg,\
-                 sendmmsg";
-    strace.args(["-q", "-yy", "-e", calls, "-e", "signal=none", "-o"]).arg(output);
-    let strace = strace.stdin(Stdio::null()).stderr(Stdio::null()).spawn().expect("it is there");
-    wait_until("strace is attached", 20, || {
-        let traced = |thread: &String| {
-            let status = std::fs::read_to_string(format!("/proc/{thread}/status"));
-            status.is_ok_and(|status| !status.contains("TracerPid:\t0\n"))
-        };
-        threads.iter().all(traced).then_some(())
-    })
-    .expect("a test may trace what it has started");
+    strace.args(["-q", "-yy", "-e", CALLS, "-e", "signal=none", "-p", &threads.join(",")]);
+    let strace = lab().spawn(&mut strace);
+    let is_traced = |id: &String| !of(id, "status").contains("TracerPid:\t0\n");
+    eventually("strace is attached", 20, || threads.iter().all(is_traced));
     strace
 }
 
 #[test]
 fn with_a_ring_data_cores_make_no_other_calls_on_sockets() {
-    let (lab, client) = crate::lab();
-    let service = Service::start(lab, &Spec { backends: vec![echo()], ..Spec::default() });
-    if service.status()["io"] != "uring" {
-        let io = &service.status()["io"];
-        return rustbalance_lab::skipped(format!("there is no ring, this runs on {io}"));
+    let service = start(&echoing());
+    let io = service.status()["io"].take();
+    if io != "uring" {
+        return kit::skipped(format!("there is no ring, this runs on {io}"));
     }
-    there_and_back(client, &service.onion, 100_000);
-    let dir = tempfile::tempdir().expect("a temporary directory can be made");
-    let output = dir.path().join("calls");
-    let threads = data_threads(service.pid());
-    assert_eq!(threads.len(), 2, "two instances");
-    let mut strace = trace(&threads, &output);
+    there_and_back(&service, 100_000);
+    let strace = trace(&service);
     // A circuit of its own, so that links, introduction and backend are in it.
-    there_and_back(client, &service.onion, 3_000_000);
-    let pid = i32::try_from(strace.id()).expect("a process id");
-    kill(Pid::from_raw(pid), Signal::SIGINT).expect("it runs");
-    strace.wait().expect("it is our child");
-    let calls = std::fs::read_to_string(&output).expect("strace has written it");
-    let rings = calls.lines().filter(|line| line.contains("io_uring_enter(")).count();
-    assert!(rings > 20, "{rings} turns of the rings:\n{calls}");
+    there_and_back(&service, 3_000_000);
+    strace.signal(Signal::SIGINT);
+    strace.wait(60);
+    let calls = strace.err();
+    let rings = calls.matches("io_uring_enter(").count();
+    assert!(rings > 20, "{rings} entries of the rings:\n{calls}");
     // What is left is the write that wakes another core.
-    let forbidden: Vec<&str> = calls
-        .lines()
-        .filter(|line| !line.contains("io_uring_enter"))
-        .filter(|line| {
-            let on_socket = ["<TCP", "<UNIX", "<socket"].iter().any(|kind| line.contains(kind));
-            let waits = ["epoll", "poll(", "select"].iter().any(|call| line.contains(call));
-            on_socket || waits
-        })
-        .collect();
-    assert!(forbidden.is_empty(), "{} calls: {:#?}", forbidden.len(), forbidden.first());
+    let forbidden = ["<TCP", "<UNIX", "<socket", "epoll", "poll(", "select"];
+    for line in calls.lines().filter(|line| !line.contains("io_uring_enter")) {
+        kit::assert_lacks(line, &forbidden);
+    }
 }
 
 #[test]
 fn a_core_that_dies_is_started_again() {
-    let (lab, client) = crate::lab();
-    let service =
-        Service::start(lab, &Spec { fault: Some("core-died:1:6".to_owned()), ..Spec::default() });
-    let instance = || service.service_status()["instances"][1].clone();
-    wait_until("points of both", 30, || (instance()["intro_points"] == 3).then_some(()))
-        .expect("the points come up");
-    // The panic's own text, before anything is cleaned up.
+    let faults = Place::new();
+    let service = start(&Config::new().fault(format!("core-died:1:{}", faults.name("now"))));
+    service.wait_for_main("the points of both are published", 60, |main| has_published(main, 6));
+    let before = service.revisions();
+    faults.write("now", "");
     service.wait_for_log("a fault that a test has asked for", 30);
-    let died = clock::now();
-    // Changes are collected for a second, so these still name its points; newer ones do not.
-    let named = service.service_status()["descriptors"].clone();
-    wait_until("descriptors without it", 60, || {
-        let status = service.service_status();
-        let now = status["descriptors"].as_array()?;
-        let newer = |one: &serde_json::Value| {
-            let mut before = named.as_array().into_iter().flatten();
-            let same = before.find(|old| old["period"] == one["period"]);
-            one["hsdirs_ok"] == one["hsdirs_total"]
-                && same.is_none_or(|old| one["revision"].as_u64() > old["revision"].as_u64())
-        };
-        (!now.is_empty() && now.iter().all(newer)).then_some(())
-    })
-    .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
+    let is_newer = |one: &Value| {
+        is_uploaded(one) && before.get(&one["period"].number()) < Some(&one["revision"].number())
+    };
     // Promised: 5 s. Printed, since a loaded machine decides nothing.
-    eprintln!(
-        "every HSDir has descriptors without the dead instance after {:.1?}",
-        clock::since(died)
-    );
-    assert!(service.log().contains("the core died"), "{}", service.log());
+    timed("until every HSDir has descriptors without the dead instance", || {
+        service.wait_for_main("descriptors without it", 60, |main| {
+            let now = main["descriptors"].list();
+            !now.is_empty() && now.iter().all(is_newer)
+        })
+    });
+    kit::assert_has(&service.log(), &["the core died"]);
     // Its links ended with it, and with them the circuits of some points of the other instance.
-    let survivor = || service.service_status()["instances"][0].clone();
-    wait_until("the other instance's points", 60, || {
-        (survivor()["intro_points"] == 3).then_some(())
-    })
-    .unwrap_or_else(|error| panic!("{error}: {:#}\n{}", survivor(), service.log()));
-    for _ in 0..5 {
-        let page = client.fetch_fresh(&service.onion, 80, "/");
-        page.unwrap_or_else(|error| panic!("{error:#}\n{}", service.log()));
-    }
-    wait_until("new points", 60, || {
-        let one = instance();
-        (one["state"] == "serving" && one["intro_points"] == 3).then_some(())
-    })
-    .unwrap_or_else(|error| panic!("{error}: {:#}\n{}", instance(), service.log()));
-    assert_eq!(service.service_status()["state"], "ready");
-    user_of_each_instance(lab, client, &service);
+    service.wait_until("the other's points", 60, || service.counts("intro_points")[0] == 3);
+    service.visit(5);
+    let main = service.wait_for_main("new points", 60, |main| {
+        main["instances"][1]["state"] == "serving" && main["instances"][1]["intro_points"] == 3
+    });
+    assert_eq!(main["state"], "ready");
+    user_of_each_instance(lab(), client(), &service);
 }
 
 /// A core that lacks time passes its clients on, so no other test runs beside this one.
 #[test]
 fn clients_stay_on_the_cores_of_the_guards_links_and_under_a_flood_all_cores_serve() {
-    let (lab, client) = crate::lab();
-    let turbo_lines = "circuits = \"native\"".to_owned();
-    let spec = Spec { instances: 4, turbo_lines, ..Spec::default() };
-    let service = Service::start(lab, &spec);
-    for _ in 0..30 {
-        client.fetch_fresh(&service.onion, 80, "/").expect("the built-in page comes");
-    }
-    let status = service.status();
-    let served = counts(&service, "streams_total");
-    let links = status["links"].as_array().expect("links are a list");
-    let owns_link = |core: &usize| {
-        links.iter().any(|link| link["core"] == *core && link["circuits"].as_u64() > Some(0))
-    };
+    let service = start(&Config::new().instances(4).with(NATIVE));
+    service.visit(30);
+    let (status, served) = (service.status(), service.counts("streams_total"));
+    let owns_link = |core: &usize| links_in_use(&status).any(|link| link["core"] == *core);
     // If both links share a core, the second guard's home is the next core.
     let mut homes = Vec::from_iter((0..4).filter(owns_link));
     if let [shared] = homes[..] {
@@ -183,5 +126,5 @@ fn clients_stay_on_the_cores_of_the_guards_links_and_under_a_flood_all_cores_ser
     let at_homes = Vec::from_iter(homes.iter().map(|core| served[*core]));
     let have_stayed = matches!(at_homes[..], [a @ (1..), b @ (1..)] if a + b >= 24);
     assert!(have_stayed, "{served:?}: {status:#}");
-    user_of_each_instance(lab, client, &service);
+    user_of_each_instance(lab(), client(), &service);
 }

@@ -1,80 +1,57 @@
 //! The status counts the visits that were made, also across a reload, Turbo and an upgrade.
 
-use nix::sys::signal::{Signal, kill};
-use rustbalance_lab::client::fresh_user;
-use rustbalance_lab::wait_until;
-use serde_json::Value;
-use support::instances::{order, serves_with};
-use support::upgrading::{process, take_over};
+use kit::{Config, Json as _, Process, Value, fresh_user};
+use support::descriptors::serves_with;
 
-use crate::service::{Service, Spec, sum_of_instances};
+use crate::scene::{POW, SECOND, Steps as _, start};
 
-/// The service `main` with these lines, and a second one behind it.
-fn spec(lines: &str) -> Spec {
-    let second = "[[service]]\nname = 'second'\n[[service.port]]\nvirtual = 80\nhello = true";
-    Spec {
-        service_lines: format!("allow_unknown_ports = true\n{lines}"),
-        port_lines: second.to_owned(),
-        ..Spec::default()
-    }
-}
-
-fn wait(service: &Service, what: &str, is_so: impl Fn(&Value) -> bool) -> Value {
-    wait_until(what, 60, || service.try_status().filter(&is_so))
-        .unwrap_or_else(|error| panic!("{error}: {:#}\n{}", service.status(), service.log()))
-}
-
-/// Waits until the status has these figures of the last five minutes. A rendezvous may fail
-/// unnoticed by its client, so `failed` is only a minimum.
-fn counts(service: &Service, served: u64, refused: u64) -> Value {
-    wait(service, &format!("{served} served and {refused} refused"), |status| {
+/// Waits until the status has so many served clients of the last five minutes, and ten refusals.
+/// A rendezvous may fail unnoticed by its client, so `failed` is only a minimum.
+#[track_caller]
+fn counts(service: &Process, served: u64) -> Value {
+    service.wait_for(&format!("{served} served and 10 refused"), 60, |status| {
         let recent = &status["recent"];
         recent["served"] == served
-            && recent["refused"] == refused
-            && recent["failed"].as_u64() >= Some(refused)
+            && recent["refused"] == 10
+            && recent["failed"].as_u64() >= Some(10)
     })
 }
 
 #[test]
 fn the_counts_outlast_a_reload_a_change_of_turbo_and_an_upgrade() {
-    let (lab, client) = crate::lab();
-    let service = Service::start(lab, &spec(""));
+    let config = Config::new().service("allow_unknown_ports = true").with(SECOND);
+    let service = start(&config);
     let user = fresh_user();
-    let visit = |user: &str| drop(client.fetch(&service.onion, 80, "/", user).expect("it serves"));
-    visit(&user);
+    service.page(&user, 80, "/");
     for _ in 0..10 {
-        assert!(client.stream(&service.onion, 81, &user).is_err(), "the port is not served");
+        service.open_as(&user, 81).expect_err("the port is not served");
     }
-    let before = counts(&service, 1, 10);
+    let uploads = |status: Value| status["services"][0]["uploads"]["taken_total"].number();
+    let before = uploads(counts(&service, 1));
 
-    service.configure(lab, &spec("[service.pow]\nenabled = true"));
-    service.signal(Signal::SIGHUP);
-    wait(&service, "the service is renewed", |status| {
-        let main = &status["services"][0];
+    service.reload(&config.with(POW));
+    service.wait_for_main("the service is renewed", 60, |main| {
         assert_eq!(main["name"], "main");
         main["pow"].is_object() && main["state"] == "ready"
     });
-    let after = counts(&service, 1, 10);
-    let [before, after] = [&before, &after].map(|status| &status["services"][0]);
-    assert!(after["uploads"]["taken_total"].as_u64() > before["uploads"]["taken_total"].as_u64());
-    assert_eq!(sum_of_instances(after, "streams_refused_total"), 10);
+    assert!(uploads(counts(&service, 1)) > before);
+    assert_eq!(service.total("streams_refused_total"), 10);
 
     // This circuit belongs to the older generation.
-    visit(&user);
-    let status = counts(&service, 2, 10);
-    assert_eq!(sum_of_instances(&status["services"][0], "streams_total"), 2);
+    service.page(&user, 80, "/");
+    counts(&service, 2);
+    assert_eq!(service.total("streams_total"), 2);
 
-    order(&service, &["off"]);
+    service.ask("turbo off");
     serves_with(&service, 1);
     let user = fresh_user();
-    visit(&user);
-    counts(&service, 3, 10);
+    service.page(&user, 80, "/");
+    counts(&service, 3);
 
-    let new = take_over(lab, &service);
-    assert_eq!(counts(&service, 3, 10)["pid"], new);
+    let new = service.take_over();
+    assert_eq!(counts(&service, 3)["pid"], new);
     // The first circuit belongs to the old process.
-    visit(&user);
-    visit(&fresh_user());
-    counts(&service, 5, 10);
-    kill(process(new), Signal::SIGTERM).expect("it runs");
+    service.page(&user, 80, "/");
+    service.visit(1);
+    counts(&service, 5);
 }

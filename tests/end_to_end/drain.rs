@@ -2,30 +2,25 @@
 
 use std::io::{Read as _, Write as _};
 use std::sync::mpsc;
+use std::time::Duration;
 
-use nix::sys::signal::{Signal, kill};
-use rustbalance_lab::client::fresh_user;
-use rustbalance_lab::measure::has_ended;
-use rustbalance_lab::{backend, wait_until};
+use kit::{Config, Signal, backend, echoes, fresh_user, pause, reaches, send_signal};
 
-use crate::clients;
-use crate::service::{Service, Spec, echo, echoes, reaches};
-use crate::upgrading::process;
+use crate::clients::authorized;
+use crate::scene::{
+    NATIVE, PRIVATE, Steps as _, client, echoing, lab, newcomer, side_by_side, start,
+};
 
 #[test]
 fn new_clients_are_served_until_the_streams_from_before_the_signal_have_ended() {
-    let (lab, client) = crate::lab();
-    let top_lines = "drain_s = 300".to_owned();
-    let mut service =
-        Service::start(lab, &Spec { backends: vec![echo()], top_lines, ..Spec::default() });
-    let open = || client.stream(&service.onion, 80, &fresh_user()).expect("it serves");
-    let mut early = open();
+    let service = start(&echoing().with("drain_s = 300"));
+    let mut early = service.open();
     service.signal(Signal::SIGTERM);
-    let drains = || (service.service_status()["state"] == "draining").then_some(());
-    wait_until("it drains", 30, drains).expect("it has got the signal");
-    wait_until("an end", 4, || has_ended(service.pid()).then_some(())).expect_err("it waits");
-    assert!((0..5).all(|_| reaches(client, &service.onion)), "{}", service.log());
-    let mut late = open();
+    service.wait_for_state("draining", 30);
+    pause(Duration::from_secs(4));
+    assert!(service.ended().is_none(), "{}", service.log());
+    assert!((0..5).all(|_| reaches(client(), &service.onion)), "{}", service.log());
+    let mut late = service.open();
     assert!(echoes(&mut early, 1000) && echoes(&mut late, 1000));
     drop(early);
     assert!(service.wait(60).success(), "the late stream does not keep it");
@@ -33,26 +28,16 @@ fn new_clients_are_served_until_the_streams_from_before_the_signal_have_ended() 
 
 #[test]
 fn a_stopping_process_takes_changes_of_its_clients_and_ends_after_drain_s() {
-    let (lab, _) = crate::lab();
-    let spec = Spec {
-        backends: vec![echo()],
-        top_lines: "drain_s = 20".to_owned(),
-        service_lines: clients::PRIVATE.to_owned(),
-        ..Spec::default()
-    };
-    let mut service = Service::start(lab, &spec);
-    let line = clients::run(&service, &["client", "add", "alice"]);
-    let (alice, _keys) = clients::client(lab, "stopping", &line);
-    let open = || {
+    let service = echoing().with("drain_s = 20").with(PRIVATE).start(lab());
+    let alice = authorized(&service.ask("client add alice"));
+    let _idle = service.wait_until("the client is served", 120, || {
         alice.control().ok()?.fetch_descriptor(&service.onion).ok()?;
         alice.stream(&service.onion, 80, &fresh_user()).ok()
-    };
-    let _idle = wait_until("the client is served", 120, open).expect("the client has a key");
+    });
     service.signal(Signal::SIGTERM);
-    let drains = || (service.service_status()["state"] == "draining").then_some(());
-    wait_until("it drains", 30, drains).expect("it has got the signal");
-    clients::run(&service, &["client", "remove", "alice", "--keep-circuits"]);
-    assert_eq!(service.service_status()["clients"]["count"], 0);
+    service.wait_for_state("draining", 30);
+    service.ask("client remove alice --keep-circuits");
+    assert_eq!(service.main()["clients"]["count"], 0);
     assert!(service.wait(60).success(), "an idle stream keeps it for drain_s only");
 }
 
@@ -60,26 +45,22 @@ fn a_stopping_process_takes_changes_of_its_clients_and_ends_after_drain_s() {
 fn a_drain_waits_until_a_stalled_client_has_acknowledged_its_body() {
     /// More than a SENDME acknowledges, and less than the first window.
     static BODY: [u8; 55_000] = [7; 55_000];
-    let (lab, _) = crate::lab();
-    let client = lab.client("stalled").expect("a client starts");
-    for serves_new in [false, true] {
+    side_by_side([false, true], |serves_new| {
+        let client = newcomer("stalled");
         let (accepted, connections) = mpsc::sync_channel(1);
-        let spec = Spec {
-            backends: vec![backend(move |stream| drop(accepted.send(stream))).expect("a port")],
-            top_lines: format!("drain_s = 300\ndrain_serves_new = {serves_new}"),
-            turbo_lines: "circuits = \"native\"".to_owned(),
-            ..Spec::default()
-        };
-        let mut service = Service::start(lab, &spec);
-        let mut stream = client.stream(&service.onion, 80, &fresh_user()).expect("it serves");
-        kill(process(client.pid().into()), Signal::SIGSTOP).expect("it runs");
+        let config = Config::new().backends([backend(move |stream| drop(accepted.send(stream)))]);
+        let lines = format!("drain_s = 300\ndrain_serves_new = {serves_new}");
+        let service = config.with(NATIVE).with(lines).start(lab());
+        let mut stream = service.expect(client.stream(&service.onion, 80, &fresh_user()));
+        send_signal(client.pid(), Signal::SIGSTOP);
         connections.recv().expect("the stream is open").write_all(&BODY).expect("there is room");
         service.signal(Signal::SIGTERM);
-        let ended = wait_until("an end", 6, || has_ended(service.pid()).then_some(()));
-        kill(process(client.pid().into()), Signal::SIGCONT).expect("it runs");
-        assert!(ended.is_err(), "{}", service.log());
+        pause(Duration::from_secs(6));
+        let ended = service.ended();
+        send_signal(client.pid(), Signal::SIGCONT);
+        assert!(ended.is_none(), "{}", service.log());
         let mut body = Vec::new();
         stream.read_to_end(&mut body).expect("the stream ends in order");
         assert!(body == BODY && service.wait(60).success());
-    }
+    });
 }

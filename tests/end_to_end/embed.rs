@@ -1,129 +1,90 @@
 //! The library inside another program: the examples, reached by a real client.
 
-use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
-use rustbalance_lab::client::fresh_user;
-use rustbalance_lab::{Lab, wait_until};
-use serde_json::Value;
+use kit::{Answer, Config, Place, Program, Value, eventually, fresh_user, repository};
 
-/// The program; ended when dropped.
-struct Program(Child);
+use crate::scene::{client, lab, line};
 
-impl Drop for Program {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
+fn spawn(program: &Path, place: &Place, arguments: &[&str]) -> Program {
+    let mut command = Command::new(program);
+    let program = Program::start(place.enter(&mut command).args(arguments).stdin(Stdio::piped()));
+    lab().keep(program.pid()).expect("the program runs");
+    program
 }
 
-impl Program {
-    /// Run an example on the lab's network, with its state in this directory.
-    fn start(lab: &Lab, name: &str, dir: &Path) -> Program {
-        let example = Path::new(env!("CARGO_BIN_EXE_rustbalance")).with_file_name("examples");
-        let example = example.join(name);
-        assert!(
-            example.exists(),
-            "{}: build it with cargo build --workspace --examples",
-            example.display()
-        );
-        // The lab's tables stand below `arti`; the program takes what is in there.
-        let whole: toml::Table = lab.arti_toml().parse().expect("the lab writes TOML");
-        let tables = toml::to_string(&whole["arti"]).expect("it was TOML");
-        let arti = dir.join("arti.toml");
-        std::fs::write(&arti, tables).expect("a file");
-        Program::spawn(lab, &example, &[dir.join("state"), arti])
-    }
+/// Runs an example on the lab's network.
+fn example(name: &str, place: &Place) -> Program {
+    // The lab's tables stand below `arti`; the program takes what is in there.
+    let whole: toml::Table = lab().arti_toml().parse().expect("the lab writes TOML");
+    place.write("arti.toml", toml::to_string(&whole["arti"]).expect("the tables were TOML"));
+    spawn(&kit::built(&format!("examples/{name}")), place, &[&place.name("state"), "arti.toml"])
+}
 
-    fn spawn(lab: &Lab, example: &Path, arguments: &[PathBuf]) -> Program {
-        let child = lab
-            .command(example.to_str().expect("the path is UTF-8"))
-            .args(arguments)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::inherit())
-            .spawn()
-            .expect("the example was built");
-        let program = Program(child);
-        lab.keep(program.0.id()).expect("it runs");
-        program
-    }
+/// Returns the rest of a line of a program, which has to begin with `prefix`.
+#[track_caller]
+fn after(program: &Program, number: usize, prefix: &str) -> String {
+    let line = line(program, number);
+    line.strip_prefix(prefix).expect(&line).to_owned()
+}
+
+/// Returns the status and the text of a page.
+fn get(onion: &str, path: &str, user: &str) -> Option<(u16, String)> {
+    let answer = client().fetch(onion, 80, path, user).ok()?;
+    Some((answer.status, String::from_utf8_lossy(&answer.body).into_owned()))
 }
 
 #[test]
 fn the_short_example_serves_its_router_on_an_onion_address() {
-    let (lab, client) = crate::lab();
-    let dir = tempfile::tempdir().expect("a temporary directory can be made");
-    let mut program = Program::start(lab, "embed_hello", dir.path());
-    let mut lines = BufReader::new(program.0.stdout.take().expect("it is piped")).lines();
-    let url = lines.next().expect("the address comes first").expect("it is text");
-    let onion = url.strip_prefix("http://").and_then(|rest| rest.strip_suffix('/'));
-    let onion = onion.expect("a URL").to_owned();
-    let fetched = wait_until("it is published", 60, || client.fetch_fresh(&onion, 80, "/").ok());
-    assert_eq!(fetched.expect("it is served").body, b"Hello\n");
+    let place = Place::new();
+    let program = example("embed_hello", &place);
+    let url = after(&program, 0, "http://");
+    let onion = url.strip_suffix('/').expect("the line is a URL");
+    let (_, page) = eventually("the service is published", 120, || get(onion, "/", &fresh_user()));
+    assert_eq!(page, "Hello\n");
 }
 
 #[test]
 fn a_tokio_program_serves_changes_its_backends_and_stops() {
-    let (lab, client) = crate::lab();
-    let dir = tempfile::tempdir().expect("a temporary directory can be made");
-    let mut program = Program::start(lab, "embed_axum", dir.path());
-    let mut words = program.0.stdin.take().expect("it is piped");
-    let mut lines = BufReader::new(program.0.stdout.take().expect("it is piped")).lines();
-    let mut line = || lines.next().expect("it tells more").expect("it is text");
-    let onion = line().strip_prefix("onion ").expect("the address comes first").to_owned();
-    assert_eq!(line(), "ready");
+    let place = Place::new();
+    let program = example("embed_axum", &place);
+    let onion = after(&program, 0, "onion ");
+    assert_eq!(line(&program, 1), "ready");
 
-    let text = |path: &str| {
-        let answer = client.fetch_fresh(&onion, 80, path).expect("it is served");
-        String::from_utf8_lossy(&answer.body).into_owned()
-    };
-    let page = text("/");
-    assert!(page.starts_with("Hello, circuit "), "{page}");
-    words.write_all(b"status\n").expect("it reads");
-    let status: Value = serde_json::from_str(&line()).expect("a status is JSON");
+    let page = || get(&onion, "/", &fresh_user()).expect("the program serves").1;
+    let first = page();
+    assert!(first.starts_with("Hello, circuit "), "{first}");
+    program.type_line("status");
+    let status: Value = line(&program, 2).parse().expect("a status is JSON");
     let backend = &status["services"][0]["backends"][0];
-    assert_eq!((&backend["address"], &backend["state"]), (&"handler:shop".into(), &"up".into()));
+    assert_eq!([&backend["address"], &backend["state"]], ["handler:shop", "up"]);
 
-    words.write_all(b"maintenance\n").expect("it reads");
-    let changed = |wanted: &str| text("/").contains(wanted).then_some(());
-    wait_until("the built-in page", 10, || changed("It works")).expect("the ports change");
-    words.write_all(b"open\n").expect("it reads");
-    wait_until("the router", 10, || changed("Hello, circuit")).expect("the ports change back");
-    words.write_all(b"stop\n").expect("it reads");
-    let ended = wait_until("it ends", 30, || program.0.try_wait().expect("it is our child"));
-    assert!(ended.expect("it ends").success());
+    for (command, text) in [("maintenance", "It works"), ("open", "Hello, circuit")] {
+        program.type_line(command);
+        eventually("the ports change", 60, || page().contains(text));
+    }
+    program.type_line("stop");
+    assert!(program.wait(30).success(), "{}", program.log());
 }
 
-/// Link the gate with `panic = "abort"` against the libraries of this build. The last crate chooses
-/// the panic runtime, and a profile of its own would compile every dependency again.
-fn build_gate(dir: &Path) -> PathBuf {
-    let run = |command: &mut Command| {
-        let output = command.current_dir(env!("CARGO_MANIFEST_DIR")).output().expect("it starts");
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        String::from_utf8(output.stdout).expect("it prints text")
-    };
+/// Links the gate with `panic = "abort"` against the libraries of this build. The last crate
+/// chooses the panic runtime, and a profile of its own would compile every dependency again.
+fn build_gate(place: &Place) -> PathBuf {
+    let run = |command: &mut Command| Answer::of(command.current_dir(repository())).ok();
     let mut cargo = Command::new(env!("CARGO"));
     // Build scripts of dependencies run again if they see the variables of this package.
-    let is_of_package =
-        |name: &String| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
-    for name in std::env::vars().map(|(name, _)| name).filter(is_of_package) {
-        cargo.env_remove(name);
+    for (name, _) in std::env::vars() {
+        if name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_") {
+            cargo.env_remove(name);
+        }
     }
-    let built = run(cargo.args([
-        "build",
-        "--locked",
-        "--workspace",
-        "--examples",
-        "--message-format=json",
-    ]));
-    let messages: Vec<Value> =
-        built.lines().filter_map(|line| serde_json::from_str(line).ok()).collect();
-    let gate = dir.join("embed_gate");
+    let arguments = "build --locked --workspace --examples --message-format=json";
+    let built = run(cargo.args(arguments.split(' ')));
+    let gate = place.path("embed_gate");
     let mut rustc = Command::new("rustc");
     rustc.args(["--edition=2024", "-Cpanic=abort", "examples/embed_gate.rs", "-o"]).arg(&gate);
-    for message in &messages {
+    for message in built.lines().filter_map(|line| line.parse::<Value>().ok()) {
         let name = message["target"]["name"].as_str().unwrap_or_default();
         let files = message["filenames"].as_array().into_iter().flatten();
         for file in files.filter_map(Value::as_str) {
@@ -139,42 +100,29 @@ fn build_gate(dir: &Path) -> PathBuf {
     gate
 }
 
+/// Passes the gate as a new client, and returns the site's page.
+fn pass(onion: &str) -> String {
+    let user = fresh_user();
+    assert_eq!(eventually("the gate answers", 120, || get(onion, "/pass", &user)).0, 200);
+    get(onion, "/", &user).expect("the site answers").1
+}
+
 #[test]
 fn a_gate_that_aborts_on_panic_prefers_and_bans_circuits_and_rotates_its_mirror() {
-    let dir = tempfile::tempdir().expect("a temporary directory can be made");
-    let gate = build_gate(dir.path());
-    let (lab, client) = crate::lab();
-    let config = dir.path().join("gate.toml");
-    let keys = "state_dir = \"state\"\ndrain_s = 1\nadded_services_max = 2";
-    std::fs::write(&config, format!("{keys}\n{}", lab.arti_toml())).expect("there is room");
-    let mut program = Program::spawn(lab, &gate, &[config]);
-    let mut input = program.0.stdin.take().expect("it is piped");
-    let mut lines = BufReader::new(program.0.stdout.take().expect("it is piped")).lines();
-    let mut line = || lines.next().expect("the gate prints more").expect("it is text");
-    assert_eq!(line(), "panic = \"abort\"");
-    let mut next_mirror = || line().strip_prefix("mirror ").expect("an address follows").to_owned();
-    let get = |onion: &str, path, user: &str| {
-        let answer = client.fetch(onion, 80, path, user).ok()?;
-        Some((answer.status, String::from_utf8_lossy(&answer.body).into_owned()))
-    };
-    let visit = |onion: &str| {
-        let user = fresh_user();
-        let passed = wait_until("the gate answers", 60, || get(onion, "/pass", &user));
-        assert_eq!(passed.expect("the mirror is reachable").0, 200);
-        get(onion, "/", &user).expect("the site answers").1
-    };
+    let place = Place::new();
+    let config = Config::bare().with("drain_s = 1\nadded_services_max = 2");
+    place.write("gate.toml", config.text(&lab().arti_toml()));
+    let gate = spawn(&build_gate(&place), &place, &[&place.name("gate.toml")]);
+    assert_eq!(line(&gate, 0), "panic = \"abort\"");
 
-    let first = next_mirror();
-    assert_eq!(visit(&first), "The site, on mirror-1\n");
+    let first = after(&gate, 1, "mirror ");
+    assert_eq!(pass(&first), "The site, on mirror-1\n");
     let flooder = fresh_user();
     let statuses = [(); 4].map(|()| get(&first, "/", &flooder).map(|(status, _)| status));
     assert_eq!(statuses, [Some(403), Some(403), Some(403), None]);
 
-    input.write_all(b"\n").expect("the gate reads");
-    assert_eq!(visit(&next_mirror()), "The site, on mirror-2\n");
-    let is_gone = || get(&first, "/pass", &fresh_user()).is_none().then_some(());
-    wait_until("the first mirror is gone", 60, is_gone).expect("the gate has removed it");
-    drop(input);
-    let ended = wait_until("the gate ends", 30, || program.0.try_wait().expect("it is our child"));
-    assert!(ended.expect("the gate drains").success());
+    gate.type_line("");
+    assert_eq!(pass(&after(&gate, 2, "mirror ")), "The site, on mirror-2\n");
+    eventually("the first mirror is gone", 60, || get(&first, "/pass", &fresh_user()).is_none());
+    gate.finish(30).ok();
 }

@@ -6,38 +6,28 @@ use std::net::{TcpListener, TcpStream};
 use std::os::unix::net::UnixListener;
 use std::time::Duration;
 
-use nix::sys::signal::Signal;
-use rustbalance_lab::client::{Stream, fresh_user};
-use rustbalance_lab::{Client, free_port, wait_until};
-use serde_json::{Value, json};
+use kit::{Config, Json as _, Place, Process, Value, fresh_user, json};
+use rustbalance_lab::client::Stream;
 
-use crate::backends::rustbalance;
-use crate::service::{Service, Spec};
+use crate::scene::{Steps as _, lab, start};
 
-/// A TCP backend whose connections the test accepts itself.
-fn backend() -> (TcpListener, Vec<String>) {
+/// Returns a TCP backend whose connections the test accepts itself, and a service in front of it.
+fn backend() -> (TcpListener, Config) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("loopback has ports");
-    let address = listener.local_addr().expect("it is bound").to_string();
-    (listener, vec![address])
+    let config = Config::new().backends([listener.local_addr().expect("the socket is bound")]);
+    (listener, config)
 }
 
-/// Sends a first byte from `client`, and returns the backend's connection that has got it. Health
-/// checks connect too, and send nothing.
-fn accept<S: Read>(client: &mut impl Write, next: impl Fn() -> io::Result<S>) -> S {
+/// Sends a first byte from `client`, and returns it with the backend's connection that has got the
+/// byte. Health checks connect too, and send nothing.
+fn accept<C: Write, S: Read, A>(mut client: C, next: impl Fn() -> io::Result<(S, A)>) -> (C, S) {
     client.write_all(b"?").expect("the stream is open");
     loop {
-        let mut connection = next().expect("the stream comes");
+        let (mut connection, _) = next().expect("the stream comes");
         if connection.read_exact(&mut [0]).is_ok() {
-            return connection;
+            return (client, connection);
         }
     }
-}
-
-/// Returns both ends of a stream on a new circuit.
-fn open(client: &Client, service: &Service, backend: &TcpListener) -> (Stream, TcpStream) {
-    let mut stream = client.stream(&service.onion, 80, &fresh_user()).expect("it serves");
-    let connection = accept(&mut stream, || Ok(backend.accept()?.0));
-    (stream, connection)
 }
 
 fn is_reset(mut connection: TcpStream) -> bool {
@@ -46,118 +36,99 @@ fn is_reset(mut connection: TcpStream) -> bool {
 }
 
 /// Waits until no stream is open, and returns the counts of cuts that are not 0.
-fn cuts(service: &Service) -> Value {
-    let mut cuts = wait_until("the streams end", 60, || {
-        let status = service.service_status();
-        let is_idle = status["backends"].as_array()?.iter().all(|backend| backend["open"] == 0);
-        is_idle.then(|| service.service_status()["answers"]["cut"].as_object().cloned())?
-    })
-    .unwrap_or_else(|error| panic!("{error}: {:#}", service.status()));
-    cuts.retain(|_, total| *total != 0);
-    cuts.into()
+#[track_caller]
+fn cuts(service: &Process) -> Value {
+    service.wait_for_main("the streams end", 60, |main| main["backends"].sum("open") == 0);
+    let mut cuts = service.main()["answers"]["cut"].take();
+    cuts.as_object_mut().expect("cuts are counted by cause").retain(|_, total| *total != 0);
+    cuts
 }
 
 #[test]
 fn an_upload_ends_in_good_order_only_if_its_client_has_ended_it() {
-    let (lab, client) = crate::lab();
-    let (backend, backends) = backend();
-    let service_lines = "bytes_per_circuit_per_second = 1\nbytes_per_circuit_burst = 200000".into();
-    let mut service = Service::start(lab, &Spec { backends, service_lines, ..Spec::default() });
+    let (backend, config) = backend();
+    let limits = "bytes_per_circuit_per_second = 1\nbytes_per_circuit_burst = 200000";
+    let service = start(&config.service(limits));
+    let open = || accept(service.open(), || backend.accept());
 
-    let (_stream, connection) = open(client, &service, &backend);
-    let (_, list) = rustbalance(&service, &["circuit", "list"]);
+    let (_stream, connection) = open();
+    let list = service.ask("circuit list");
     let circuit = list.split_whitespace().find(|word| word.contains('/')).expect("one is open");
-    assert!(rustbalance(&service, &["circuit", "close", circuit]).0, "{list}");
+    service.ask(["circuit", "close", circuit]);
     assert!(is_reset(connection));
     assert_eq!(cuts(&service), json!({ "client_total": 1 }));
 
-    let (mut stream, mut connection) = open(client, &service, &backend);
+    let (mut stream, mut connection) = open();
     stream.write_all(&[7; 100_000]).expect("the stream is open");
     drop(stream);
     assert_eq!(io::copy(&mut connection, &mut io::sink()).ok(), Some(100_000));
     drop(connection);
     assert_eq!(cuts(&service), json!({ "client_total": 1 }), "a visitor who leaves cuts nothing");
 
-    let (mut stream, mut connection) = open(client, &service, &backend);
+    let (mut stream, mut connection) = open();
     std::thread::spawn(move || connection.write_all(&vec![7; 1_000_000]));
     assert!(io::copy(&mut stream, &mut io::sink()).unwrap_or(0) < 1_000_000);
     assert_eq!(cuts(&service), json!({ "client_total": 1, "limit_total": 1 }));
-    assert_eq!(service.service_status()["answers"]["interrupted_total"], 1);
+    assert_eq!(service.main()["answers"]["interrupted_total"], 1);
 
-    let (_stream, connection) = open(client, &service, &backend);
-    service.signal(Signal::SIGKILL);
-    service.wait(30);
+    let (_stream, connection) = open();
+    service.kill();
     assert!(is_reset(connection));
 }
 
 #[test]
 fn a_listeners_stream_is_reset_when_its_backend_resets_or_the_process_stops() {
-    let (lab, _) = crate::lab();
-    let (backend, backends) = backend();
-    let address = format!("127.0.0.1:{}", free_port().expect("loopback has room"));
-    let port_lines = format!("[[listen]]\naddress = \"{address}\"\nvirtual = 80\n");
-    let top_lines = "drain_s = 0".to_owned();
-    let mut service =
-        Service::start(lab, &Spec { backends, port_lines, top_lines, ..Spec::default() });
-    let open = || {
-        let mut client = TcpStream::connect(&address).expect("it listens");
-        let connection = accept(&mut client, || Ok(backend.accept()?.0));
-        (client, connection)
-    };
+    let ((backend, config), address) = (backend(), kit::free_address());
+    let service = config.listen(address).with("drain_s = 0").start(lab());
+    let connect = || TcpStream::connect(address).expect("the service listens");
 
-    let (mut client, connection) = open();
-    client.set_write_timeout(Some(Duration::from_millis(200))).expect("it is open");
+    let (mut client, connection) = accept(connect(), || backend.accept());
+    client.set_write_timeout(Some(Duration::from_millis(200))).expect("the stream is open");
     while client.write(&[7; 65_536]).is_ok() {}
+    // A socket that closes with unread bytes is reset.
+    connection.peek(&mut [0]).expect("the bytes arrive");
     drop(connection);
     assert!(is_reset(client));
     assert_eq!(cuts(&service), json!({ "backend_total": 1 }));
 
-    let (client, connection) = open();
-    service.signal(Signal::SIGTERM);
-    assert!(service.wait(30).success());
+    let (client, connection) = accept(connect(), || backend.accept());
+    assert!(service.stop(30).success());
     assert!(is_reset(client) && is_reset(connection));
 }
 
-/// Reads to the end at 40 kB/s, and answers each piece. Returns the number of bytes.
-fn read_slowly(mut connection: impl Read + Write) -> io::Result<usize> {
+/// Uploads and leaves, while the backend reads at 40 kB/s and answers each piece.
+fn upload_to_a_slow_backend((mut stream, mut connection): (Stream, impl Read + Write)) {
+    const BYTES: usize = 450_000;
+    let upload = std::thread::spawn(move || {
+        stream.write_all(&vec![7; BYTES])?;
+        // A close with unread answers would destroy the bytes that tor has yet to read.
+        stream.shutdown_write()?;
+        io::copy(&mut stream, &mut io::sink())
+    });
     let mut total = 0;
-    while let length @ 1.. = connection.read(&mut [0; 40_000])? {
+    while let length @ 1.. = connection.read(&mut [0; 40_000]).expect("no reset comes") {
         total += length;
-        support::rough::last_for(1);
-        connection.write_all(b"ok")?;
+        kit::pause(Duration::from_secs(1));
+        connection.write_all(b"ok").expect("no reset comes");
     }
-    Ok(total)
+    drop(connection);
+    assert!(total == BYTES && upload.join().is_ok(), "{total} bytes");
 }
 
 /// The kernel shows these backends' progress less often than the half-close timeout expires.
 #[test]
 fn a_slow_backend_gets_the_whole_upload_of_a_client_that_has_left() {
-    const BYTES: usize = 450_000;
-    let (lab, client) = crate::lab();
-    let (tcp, backends) = backend();
-    let directory = tempfile::tempdir().expect("a temporary directory can be made");
-    let path = directory.path().join("app.sock");
-    let unix = UnixListener::bind(&path).expect("a new socket");
-    let port_lines = format!(
-        "half_close_timeout_s = 2\n[[service.port]]\nvirtual = 81\nhalf_close_timeout_s = 2\n\
-         backends = [\"unix:{}\"]",
-        path.display()
-    );
-    let service = Service::start(lab, &Spec { backends, port_lines, ..Spec::default() });
-    let (first, over_tcp) = open(client, &service, &tcp);
-    let mut second = client.stream(&service.onion, 81, &fresh_user()).expect("it serves");
-    let over_unix = accept(&mut second, || Ok(unix.accept()?.0));
-    let uploads = [first, second].map(|mut stream| {
-        std::thread::spawn(move || {
-            stream.write_all(&vec![7; BYTES])?;
-            // A close with unread answers would destroy the bytes that tor has yet to read.
-            stream.shutdown_write()?;
-            io::copy(&mut stream, &mut io::sink())
-        })
+    let ((tcp, config), place) = (backend(), Place::new());
+    let unix = UnixListener::bind(place.path("app.sock")).expect("the path is free");
+    let service = start(&config.port("half_close_timeout_s = 2").with(format!(
+        "[[service.port]]\nvirtual = 81\nhalf_close_timeout_s = 2\nbackends = ['unix:{}']",
+        place.name("app.sock")
+    )));
+    let over_tcp = accept(service.open(), || tcp.accept());
+    let over_unix = accept(service.expect(service.open_as(&fresh_user(), 81)), || unix.accept());
+    std::thread::scope(|scope| {
+        scope.spawn(|| upload_to_a_slow_backend(over_unix));
+        upload_to_a_slow_backend(over_tcp);
     });
-    let over_unix = std::thread::spawn(move || read_slowly(over_unix));
-    assert_eq!(read_slowly(over_tcp).expect("no reset"), BYTES);
-    assert_eq!(over_unix.join().expect("no panic").expect("no reset"), BYTES);
-    assert!(uploads.into_iter().all(|upload| upload.join().is_ok()));
     assert_eq!(cuts(&service), json!({}));
 }

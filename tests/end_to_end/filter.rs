@@ -5,38 +5,30 @@
 use std::collections::BTreeSet;
 use std::process::Command;
 
-use nix::sys::signal::{Signal, kill};
-use rustbalance_lab::measure::has_ended;
-use rustbalance_lab::wait_until;
-use rustbalance_runtime::{IoChoice, driver};
+use kit::{Answer, Config, Place, Signal, Value, assert_has, assert_lacks, json};
 use seccompiler::{BpfProgram, TargetArch};
 
-use crate::service::{Service, Spec};
-use crate::upgrading::{process, serving, upgrade};
+use crate::scene::{Steps as _, client, lab};
 
-/// The unit.
 const UNIT: &str = include_str!("../../packaging/systemd/rustbalance.service");
 /// `EPERM`, which the unit names for refused calls.
 const EPERM: u32 = 1;
 /// What systemd answers for an address family that is not in the list.
 const EAFNOSUPPORT: u32 = 97;
 
-/// What the unit says for a key, a line each.
+/// Returns the values of a key in the unit.
 fn unit(key: &str) -> Vec<&'static str> {
     let value = |line: &'static str| line.strip_prefix(key)?.strip_prefix('=');
     UNIT.lines().filter_map(value).collect()
 }
 
-/// The system calls that a name stands for.
+/// Adds the system calls that a name stands for.
 fn calls(name: &str, found: &mut BTreeSet<String>) {
     if !name.starts_with('@') {
         found.insert(name.to_owned());
         return;
     }
-    let said = Command::new("systemd-analyze").args(["syscall-filter", name]).output();
-    let said = said.expect("systemd is installed: scripts/setup does it");
-    assert!(said.status.success(), "{name}: {}", String::from_utf8_lossy(&said.stderr));
-    let said = String::from_utf8(said.stdout).expect("it is text");
+    let said = Answer::of(Command::new("systemd-analyze").args(["syscall-filter", name])).ok();
     let inside = said.lines().map(str::trim).filter(|line| !line.starts_with('#'));
     inside.filter(|line| !line.is_empty() && *line != name).for_each(|one| calls(one, found));
 }
@@ -62,11 +54,11 @@ fn allowed() -> BTreeSet<String> {
 
 /// A filter: what `rules` say is answered in one way, everything else in another.
 fn compile(
-    rules: &[serde_json::Value],
-    matched: &serde_json::Value,
-    other: &serde_json::Value,
+    rules: &[Value],
+    matched: &Value,
+    other: &Value,
 ) -> Result<BpfProgram, seccompiler::Error> {
-    let filter = serde_json::json!({ "unit": {
+    let filter = json!({ "unit": {
         "match_action": matched, "mismatch_action": other, "filter": rules,
     }});
     let arch = TargetArch::try_from(std::env::consts::ARCH).expect("it has a table of calls");
@@ -76,13 +68,11 @@ fn compile(
 
 /// The filters of `SystemCallFilter=`, `RestrictAddressFamilies=` and `MemoryDenyWriteExecute=`.
 fn filters() -> Vec<BpfProgram> {
-    use serde_json::json;
     let (allow, refuse) = (json!("allow"), json!({ "errno": EPERM }));
     assert_eq!(unit("SystemCallErrorNumber"), ["EPERM"]);
     let rule = |call: &String| json!({ "syscall": call });
     // A group names the calls of every architecture.
-    let known =
-        |rule: &serde_json::Value| compile(std::slice::from_ref(rule), &allow, &refuse).is_ok();
+    let known = |rule: &Value| compile(std::slice::from_ref(rule), &allow, &refuse).is_ok();
     let rules: Vec<_> = allowed().iter().map(rule).filter(known).collect();
     assert!(rules.len() > 150, "{}", rules.len());
     let calls = compile(&rules, &allow, &refuse).expect("they are known");
@@ -94,11 +84,8 @@ fn filters() -> Vec<BpfProgram> {
     let families = compile(&[other], &unsupported, &allow).expect("it is known");
 
     assert_eq!(unit("MemoryDenyWriteExecute"), ["yes"]);
-    let masked = |mask: u32| json!({ "masked_eq": mask });
-    let bits = |mask: u32| {
-        let op = masked(mask);
-        json!({ "index": 2, "type": "dword", "op": op, "val": mask })
-    };
+    let bits =
+        |mask| json!({ "index": 2, "type": "dword", "op": { "masked_eq": mask }, "val": mask });
     let memory = [("mmap", 6), ("mprotect", 4), ("pkey_mprotect", 4)];
     let memory = memory.map(|(call, mask)| json!({ "syscall": call, "args": [bits(mask)] }));
     let memory = compile(&memory, &refuse, &allow).expect("they are known");
@@ -109,9 +96,9 @@ fn filters() -> Vec<BpfProgram> {
 /// Do something on a thread under the filters; what it starts is under them as well.
 fn confined<T: Send>(filters: &[BpfProgram], run: impl FnOnce() -> T + Send) -> T {
     let thread = || {
-        filters.iter().for_each(|filter| {
-            seccompiler::apply_filter(filter).expect("the kernel takes it");
-        });
+        for filter in filters {
+            seccompiler::apply_filter(filter).expect("the kernel takes the filter");
+        }
         run()
     };
     std::thread::scope(|scope| scope.spawn(thread).join()).expect("it does not panic")
@@ -119,7 +106,8 @@ fn confined<T: Send>(filters: &[BpfProgram], run: impl FnOnce() -> T + Send) -> 
 
 #[test]
 fn the_real_binary_serves_drains_and_upgrades_under_the_filters_of_the_unit() {
-    let (lab, client) = crate::lab();
+    // The lab and its client start outside of the filters.
+    client();
     let filters = filters();
     // They do refuse: a call that is not allowed, a family, memory that can be written and run.
     let refused = confined(&filters, || {
@@ -129,28 +117,15 @@ fn the_real_binary_serves_drains_and_upgrades_under_the_filters_of_the_unit() {
     });
     assert_eq!(refused, (Err(nix::Error::EPERM), Some(EAFNOSUPPORT as i32)));
 
-    let spec = Spec { top_lines: "drain_s = 3".to_owned(), ..Spec::default() };
-    let service = confined(&filters, || Service::start(lab, &spec));
-    let status = std::fs::read_to_string(format!("/proc/{}/status", service.pid()));
-    let status = status.expect("it runs");
-    for line in ["NoNewPrivs:\t1", "Seccomp:\t2"] {
-        assert!(status.lines().any(|one| one == line), "{line}: {status}");
-    }
-    for _ in 0..5 {
-        client.fetch_fresh(&service.onion, 80, "/").expect("the built-in page comes");
-    }
-    if std::env::var_os("RUSTBALANCE_TEST_IO").is_none() {
-        // The driver that would be used without the filters.
-        let io = driver::choose(IoChoice::Auto, 1).expect("one can be had");
-        assert_eq!(service.status()["io"], io.to_string());
-    }
+    let service = confined(&filters, || Config::new().with("drain_s = 3").start(lab()));
+    assert_has(&service.proc("status"), &["\nNoNewPrivs:\t1\n", "\nSeccomp:\t2\n"]);
+    service.visit(5);
+    let unconfined = Config::new().launch(lab(), &Place::new()).answering().status();
+    assert_eq!(service.status()["io"], unconfined["io"]);
     service.signal(Signal::SIGHUP);
     service.wait_for_log("as the configuration says now", 30);
-    upgrade(lab, &service).unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
-    client.fetch_fresh(&service.onion, 80, "/").expect("the descriptor is still good");
-    let last = serving(&service).expect("it answers");
-    kill(process(last), Signal::SIGTERM).expect("it runs");
-    wait_until("it ends", 30, || has_ended(last).then_some(())).expect("it drains");
-    let log = service.log();
-    assert!(!log.contains("not permitted") && !log.contains("not supported"), "{log}");
+    service.upgrade();
+    service.visit(1);
+    service.end(30);
+    assert_lacks(&service.log(), &["not permitted", "not supported"]);
 }

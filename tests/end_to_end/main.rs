@@ -36,9 +36,9 @@ mod guards;
 mod hydra;
 mod links;
 mod listeners;
-mod losses;
 mod machine;
 mod marks;
+mod nodes;
 mod observer;
 mod offline;
 mod old_process;
@@ -49,6 +49,7 @@ mod pow;
 mod probe;
 mod protections;
 mod reload;
+mod scene;
 mod sealed;
 mod secrets;
 mod serve;
@@ -60,28 +61,3 @@ mod turbo;
 mod unreachable;
 mod upgrade;
 mod vaults;
-
-use std::path::PathBuf;
-use std::sync::OnceLock;
-
-use rustbalance_lab::{Client, Lab, LabOptions};
-use support::{
-    arti_client, daemon, drop_in, instances, introducer, named, nodes, offline as offline_master,
-    recovery, service, spellings, upgrading,
-};
-
-/// One lab and one client for all tests of this process.
-fn lab() -> &'static (Lab, Client) {
-    static LAB: OnceLock<(Lab, Client)> = OnceLock::new();
-    LAB.get_or_init(|| {
-        let lab = Lab::shared_or(LabOptions::hourly()).expect("a lab can be had");
-        let torrc = format!("Log [rend]info file {}", client_log(&lab).display());
-        let client = lab.client_with("test", &torrc).expect("a client starts");
-        (lab, client)
-    })
-}
-
-/// What that client says of its requests. Other processes share the lab, but not this file.
-fn client_log(lab: &Lab) -> PathBuf {
-    lab.dir().join(format!("client-of-the-tests-{}.log", std::process::id()))
-}

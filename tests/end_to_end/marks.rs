@@ -4,14 +4,15 @@ use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use cipher::{KeyIvInit as _, StreamCipher as _};
 use digest::{ExtendableOutput as _, Update as _};
-use rustbalance_lab::{Client, OnionServiceSpec, free_port, wait_until};
-use rustbalance_vault::client_keys::ClientKey;
+use kit::{Config, echo, eventually, reaches};
 use support::controller::{Controller, LOGIN, hashed_password};
-use support::service::{Service, Spec, echo, reaches};
 use tor_hscrypto::pk::HsId;
 use tor_llcrypto::cipher::aes::Aes256Ctr;
 use tor_llcrypto::d::{Sha3_256, Shake256};
 use tor_llcrypto::pk::curve25519::{PublicKey, StaticSecret};
+
+use crate::clients::client_keys;
+use crate::scene::{c_tor, client, control_table, newest_descriptor, start};
 
 /// The secret key of the authorized client.
 const CLIENT_SECRET: [u8; 32] = [7; 32];
@@ -120,53 +121,39 @@ fn certificates([outer, _, second]: &[String; 3]) -> Vec<(String, u32)> {
 }
 
 /// Fetches a descriptor until it has the usual three points.
-fn fetch(client: &Client, onion: &str) -> [String; 3] {
-    let fetched = wait_until("a descriptor has three points", 240, || {
-        let mut control = client.control().ok()?;
-        // C tor asks each HSDir once for each identity.
-        control.new_identity().ok()?;
-        let layers = layers(control.fetch_descriptor(onion).ok()? + "\n", onion);
+fn fetch(onion: &str) -> [String; 3] {
+    eventually("a descriptor has three points", 240, || {
+        let layers = layers(newest_descriptor(client(), onion)?, onion);
         (specifiers(&layers[2]).len() == 3).then_some(layers)
-    });
-    fetched.expect("the service is published")
+    })
 }
 
 #[test]
 fn a_descriptor_has_the_lines_sizes_and_dates_of_c_tors() {
-    let (lab, _) = crate::lab();
-    let key = ClientKey(*PublicKey::from(&StaticSecret::from(CLIENT_SECRET)).as_bytes());
-    let key = key.to_string().replace("descriptor:x25519:", "");
+    let [key, _] = client_keys(CLIENT_SECRET);
     let private = format!("Flags=V3Auth ClientAuthV3={key}");
     let pow = "PoWDefensesEnabled=1";
     let kinds = [format!("{private} {pow}"), private, pow.to_owned(), String::new()];
 
-    let backend = echo();
-    let ports = vec![(80, backend.clone())];
-    let extra = format!("HashedControlPassword {}", hashed_password());
-    let tor = lab.onion_service(&OnionServiceSpec { ports, vanguards_lite: true, extra });
-    let tor = tor.expect("C tor starts");
-    let port = free_port().expect("loopback has room");
-    let port_lines = format!(
-        "[control]\nlisten = \"127.0.0.1:{port}\"\nhashed_password = \"{}\"",
-        hashed_password()
-    );
-    let _service = Service::start(lab, &Spec { instances: 1, port_lines, ..Spec::default() });
-    let mut controllers = [tor.control_port, port]
-        .map(|port| Controller::logged_in(&format!("127.0.0.1:{port}"), LOGIN));
+    let (backend, address) = (echo(), kit::free_address().to_string());
+    let tor = c_tor(80, &backend, &format!("HashedControlPassword {}", hashed_password()));
+    let _service = start(&Config::new().instances(1).with(control_table(&address)));
+    let mut controllers = [format!("127.0.0.1:{}", tor.control_port), address]
+        .map(|address| Controller::logged_in(&address, LOGIN));
     let [theirs, ours] = controllers.each_mut().map(|controller| {
         kinds
             .each_ref()
             .map(|kind| controller.add(format!("NEW:BEST Port=80,{backend} {kind}").trim()))
     });
 
-    let client = lab.client("marks").expect("a client starts");
     // A fetch that comes too early waits for a minute.
     for onion in [&theirs[3], &ours[3]] {
-        let is_served = || reaches(&client, &format!("{onion}.onion")).then_some(());
-        wait_until("the last service is published", 180, is_served).expect("a client is served");
+        eventually("the last one is published", 180, || {
+            reaches(client(), &format!("{onion}.onion"))
+        });
     }
     for (kind, (theirs, ours)) in kinds.iter().zip(theirs.iter().zip(&ours)) {
-        let [theirs, ours] = [theirs, ours].map(|onion| fetch(&client, onion));
+        let [theirs, ours] = [theirs, ours].map(|onion| fetch(onion));
         for (theirs, ours) in theirs.iter().zip(&ours) {
             assert_eq!(form(ours), form(theirs), "{kind}");
         }

@@ -3,16 +3,12 @@
 
 use std::collections::BTreeSet;
 use std::io::{ErrorKind, Read as _, Write as _};
-use std::net::TcpStream;
 
-use nix::sys::signal::{Signal, kill};
-use rustbalance_lab::client::fresh_user;
-use rustbalance_lab::{OnionService, OnionServiceSpec, backend, wait_until};
-use rustbalance_types::clock;
+use kit::{Config, Process, Signal, backend, clock, eventually, fresh_user, send_signal};
+use rustbalance_lab::OnionService;
 use support::observer::{ObservedLink, Observer};
 
-use crate::service::{Service, Spec};
-use crate::upgrading::process;
+use crate::scene::{c_tor, client, lab};
 
 const CELL_BYTES: usize = 514;
 const DOWNLOAD_BYTES: usize = 1_000_000;
@@ -24,18 +20,11 @@ const ALERT: usize = 2 + OVERHEAD;
 const HANDSHAKE_RECORDS: usize = 4;
 
 /// Starts C tor's service and ours, each behind an observer.
-fn start() -> (OnionService, Service, [Observer; 2]) {
-    let (lab, _) = crate::lab();
+fn start() -> (OnionService, Process, [Observer; 2]) {
     let observers = [Observer::start(), Observer::start()];
-    let download = |mut stream: TcpStream| drop(stream.write_all(&vec![7; DOWNLOAD_BYTES]));
-    let backend = backend(download).expect("loopback has ports");
-    let extra = observers[0].torrc_line();
-    let spec = OnionServiceSpec { ports: vec![(80, backend.clone())], vanguards_lite: true, extra };
-    let tor = lab.onion_service(&spec).expect("C tor starts");
-    let port_lines = observers[1].table();
-    let ours =
-        Service::start(lab, &Spec { backends: vec![backend], port_lines, ..Spec::default() });
-    (tor, ours, observers)
+    let backend = backend(|mut stream| drop(stream.write_all(&vec![7; DOWNLOAD_BYTES])));
+    let tor = c_tor(80, &backend, &observers[0].torrc_line());
+    (tor, Config::new().backends([backend]).with(observers[1].table()).start(lab()), observers)
 }
 
 /// Returns the bytes of cells in each record, from NETINFO on.
@@ -69,11 +58,10 @@ fn cells(observer: &Observer) -> usize {
 
 #[test]
 fn records_have_c_tors_lengths_from_the_handshake_to_the_stop() {
-    let (tor, mut ours, observers) = start();
-    let (_, client) = crate::lab();
+    let (tor, ours, observers) = start();
     for onion in [&tor.hostname, &ours.onion] {
-        let connect = || client.stream(onion, 80, &fresh_user()).ok();
-        let mut stream = wait_until("a stream", 180, connect).expect("the service is published");
+        let connect = || client().stream(onion, 80, &fresh_user()).ok();
+        let mut stream = eventually("a stream", 180, connect);
         stream.read_exact(&mut vec![0; DOWNLOAD_BYTES]).expect("the download is whole");
     }
 
@@ -101,21 +89,19 @@ fn records_have_c_tors_lengths_from_the_handshake_to_the_stop() {
     // We hold more than 15 circuits, and a DESTROY for each would show. At rest, a link carries
     // only a cell of padding every few seconds.
     let (mut before, mut changed_at) = (0, clock::now());
-    let is_at_rest = || {
+    eventually("our links rest", 120, || {
         if cells(&observers[1]) != before {
             (before, changed_at) = (cells(&observers[1]), clock::now());
         }
-        (clock::since(changed_at).as_secs() >= 2).then_some(())
-    };
-    wait_until("our links rest", 120, is_at_rest).expect("no client comes");
+        clock::since(changed_at).as_secs() >= 2
+    });
     let before_stop = observers.each_ref().map(Observer::links);
-    ours.signal(Signal::SIGTERM);
-    kill(process(tor.pid.into()), Signal::SIGTERM).expect("it runs");
-    ours.wait(90);
+    send_signal(tor.pid, Signal::SIGTERM);
+    ours.stop(90);
     for (observer, earlier) in observers.iter().zip(before_stop) {
         let ended =
             || Some(observer.links()).filter(|all| all.iter().all(|link| link.end.is_some()));
-        let links = wait_until("the links end", 60, ended).expect("the process has ended");
+        let links = eventually("the links end", 60, ended);
         // A cell that arrives just then makes the kernel send a reset in place of the FIN.
         assert!(links.iter().any(|link| link.end == Some(ErrorKind::UnexpectedEof)), "{links:?}");
         for (link, _) in links.iter().zip(earlier).filter(|(_, earlier)| earlier.end.is_none()) {
@@ -134,7 +120,7 @@ fn a_relays_closing_is_answered_as_c_tor_does() {
         let index = observer.links().iter().rposition(is_open).expect("the service has a guard");
         observer.close(index);
         let ended = || Some(observer.links().swap_remove(index)).filter(|link| link.end.is_some());
-        let link = wait_until("the link ends", 60, ended).expect("the service closes its side");
+        let link = eventually("the service closes its side", 60, ended);
         (link.records.last().copied(), link.end)
     });
     assert_eq!(theirs, (Some(ALERT), Some(ErrorKind::UnexpectedEof)));

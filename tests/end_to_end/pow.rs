@@ -1,141 +1,116 @@
 //! Proof of work: under a flood, stock clients solve the puzzle and are served.
 
-use std::collections::BTreeMap;
-use std::net::TcpListener;
-use std::process::Command;
 use std::time::Duration;
 
-use rustbalance_lab::client::fresh_user;
-use rustbalance_lab::wait_until;
-use rustbalance_types::clock;
-use serde_json::Value;
-use support::renewal::{RENEWAL, wait_for_renewal};
+use kit::cluster::{Cluster, Keys, agreed, publisher_of};
+use kit::{Json as _, Process, Value, fresh_user, reaches};
+use support::arti_client::ArtiClient;
+use support::descriptors::{RENEWAL, wait_for_renewal};
+use support::introducer::{Introducer, Meeting};
 
-use crate::arti_client::ArtiClient;
-use crate::introducer::{Introducer, Meeting};
-use crate::nodes::{Keys, agreed, cluster_by, publisher_of};
-use crate::service::{Service, Spec, echo, reaches, state_dir};
+use crate::scene::{
+    Steps as _, at_once, client, echoing, is_uploaded, lab, newcomer, start, timed,
+};
 
 /// Requests of each kind of client.
 const REQUESTS: u64 = 10;
 
-/// The flood is of 30 introductions a second at most.
+/// The flood is of 30 introductions a second at most. A slow machine sends a tenth of that.
 pub(crate) const PACE: Duration = Duration::from_millis(200);
 
-/// The table, for a queue that so many leave in a second.
+/// A queue's rate that lies below every flood's. With less, a client that has paid would wait for
+/// a second, and raise the effort.
+pub(crate) const RATE: u32 = 2;
+
+/// Returns the table, for a queue that so many leave in a second.
 pub(crate) fn table(rate: u32) -> String {
     format!("[service.pow]\nenabled = true\nqueue_rate = {rate}\nqueue_burst = {rate}\n")
 }
 
-/// A number in the status of proof of work.
-fn pow(service: &Service, field: &str) -> u64 {
-    service.service_status()["pow"][field].as_u64().expect("a number")
+/// Returns a number in the status of proof of work.
+fn pow(service: &Process, field: &str) -> u64 {
+    service.main()["pow"][field].number()
 }
 
-/// Wait until such a number is as wanted.
-pub(crate) fn wait_for(service: &Service, field: &str, is_so: impl Fn(u64) -> bool) {
-    wait_until(field, 200, || is_so(pow(service, field)).then_some(()))
-        .unwrap_or_else(|error| panic!("{error}: {:#}\n{}", service.status(), service.log()));
+/// Waits until such a number is as wanted.
+#[track_caller]
+pub(crate) fn wait_for(service: &Process, field: &str, is: impl Fn(u64) -> bool) {
+    service.wait_until(field, 200, || is(pow(service, field)));
 }
 
-/// The revision counter of each of its descriptors, and whether all its HSDirs have it.
-fn revisions(service: &Service) -> BTreeMap<u64, bool> {
-    let status = service.service_status();
-    let all = status["descriptors"].as_array().expect("a list").iter();
-    let revision = |one: &Value| one["revision"].as_u64().expect("a number");
-    all.map(|one| (revision(one), one["hsdirs_ok"] == one["hsdirs_total"])).collect()
-}
-
-/// How many requests succeed; prints their times.
-fn served(who: &str, request: impl Fn() -> bool) -> u64 {
-    let timed = |_| {
-        let begun = clock::now();
-        request().then(|| clock::since(begun).as_millis())
-    };
-    let times: Vec<u128> = (0..REQUESTS).filter_map(timed).collect();
-    println!("{who}: {} of {REQUESTS} served, in {times:?} ms", times.len());
-    times.len() as u64
+/// Makes [`REQUESTS`] requests, of which a lab may lose one.
+#[track_caller]
+fn assert_served(service: &Process, who: &str, is_served: impl Fn() -> bool + Sync) {
+    let request = || is_served().then_some(()).ok_or_else(|| anyhow::anyhow!("not served"));
+    let tally = at_once(REQUESTS as usize, 1, request);
+    println!("{who}: {tally}");
+    assert!(tally.lost() <= 1, "{}", service.report());
 }
 
 #[test]
 fn clients_that_solve_the_puzzle_are_served_in_a_flood_and_a_solution_works_once() {
-    let (lab, client) = crate::lab();
-    let spec = Spec { backends: vec![echo()], service_lines: table(5), ..Spec::default() };
-    let service = Service::start(lab, &spec);
+    let service = start(&echoing().with(table(RATE)));
     let onion = &service.onion;
-    assert!(reaches(client, onion), "{}", service.log());
+    assert!(reaches(client(), onion), "{}", service.log());
     assert_eq!((pow(&service, "suggested_effort"), pow(&service, "verified_total")), (0, 0));
-    let relays_before = service.service_status()["roulette"]["relays_today"].as_u64();
-    let silent = TcpListener::bind("127.0.0.1:0").expect("loopback has ports");
-    let nowhere = silent.local_addr().expect("it is bound");
+    let relays = || service.main()["roulette"]["relays_today"].as_u64();
+    let relays_before = relays();
 
-    let replays = Introducer::start(lab, client, onion, Meeting::Replayed(nowhere), PACE);
+    let replays = Introducer::start(lab(), client(), onion, Meeting::Replayed, PACE);
+    let (tor, arti) = (newcomer("pow"), ArtiClient::start(lab()));
     wait_for(&service, "replayed_total", |replayed| replayed >= 12);
     drop(replays);
     assert_eq!((pow(&service, "verified_total"), pow(&service, "invalid_total")), (1, 0));
 
-    let (tor, arti) = (lab.client_with("pow", "").expect("it starts"), ArtiClient::start(lab));
-    let flood = Introducer::following(lab, client, onion, Meeting::Nowhere(nowhere), PACE);
+    let before = service.revisions();
+    let flood = Introducer::following(lab(), client(), onion, Meeting::Nowhere, PACE);
     wait_for(&service, "queue", |queue| queue > 5);
-    let (begun, before) = (clock::now(), revisions(&service));
-    wait_for(&service, "suggested_effort", |effort| effort > 0);
-    wait_until("HSDirs have the effort", 60, || {
-        let is_new = |(revision, is_taken)| is_taken && !before.contains_key(&revision);
-        revisions(&service).into_iter().all(is_new).then_some(())
-    })
-    .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
-    wait_for_renewal(&service, 1);
-    println!("HSDirs have the effort {:?} after the queue began", clock::since(begun));
-    // Both have no descriptor yet. A lab may lose a request of each.
-    assert!(served("C tor", || reaches(&tor, onion)) >= REQUESTS - 1, "{}", service.log());
+    timed("from the queue until HSDirs have the effort", || {
+        wait_for(&service, "suggested_effort", |effort| effort > 0);
+        let is_new =
+            |one: &Value| is_uploaded(one) && !before.values().any(|it| one["revision"] == *it);
+        service.wait_for_main("new descriptors", 60, |main| {
+            main["descriptors"].list().iter().all(is_new)
+        });
+        wait_for_renewal(&service, 1);
+    });
+    // Both have no descriptor yet.
+    assert_served(&service, "C tor", || reaches(&tor, onion));
     let of_tor = pow(&service, "verified_total");
     assert!(of_tor >= REQUESTS, "{of_tor}");
-    assert!(served("arti", || arti.echo(onion, b"hello").is_ok()) >= REQUESTS - 1);
+    assert_served(&service, "arti", || arti.echo(onion, b"hello").is_ok());
     assert!(pow(&service, "verified_total") >= of_tor + REQUESTS - 1);
     wait_for(&service, "expired_total", |expired| expired > 0);
-    println!(
-        "{} sent in {:?}: {}",
-        flood.sent(),
-        clock::since(begun),
-        service.service_status()["pow"]
-    );
+    println!("{} sent: {}", flood.sent(), service.main()["pow"]);
     assert_eq!(pow(&service, "invalid_total"), 0);
     drop(flood);
     wait_for(&service, "suggested_effort", |effort| effort == 0);
-    let relays = service.service_status()["roulette"]["relays_today"].as_u64();
-    assert_eq!(relays, relays_before, "the points were renewed at their relays");
-    assert_eq!(service.log().matches(RENEWAL).count(), 1);
+    assert_eq!(relays(), relays_before, "the points were renewed at their relays");
+    assert_eq!(service.logged(RENEWAL), 1);
 }
 
 #[test]
 fn nodes_share_their_rates_the_seed_and_the_effort_of_one_of_them() {
-    let (lab, client) = crate::lab();
     // Only the second node gets a queue. The founder publishes, and tells it what HSDirs have.
-    let rates = std::cell::Cell::new(1000);
-    let more = |_| Spec { turbo_lines: table(rates.replace(1)), ..Spec::default() };
-    let (nodes, _key) = cluster_by(lab, &[Vec::new(), Vec::new()], Keys::Copied, &more);
+    let nodes = Cluster::start_with(lab(), 2, Keys::Copied, |number, _, config| {
+        config.with(table([1000, 1][number]))
+    });
     publisher_of(&nodes, 6);
-    let silent = TcpListener::bind("127.0.0.1:0").expect("loopback has ports");
-    let nowhere = Meeting::Nowhere(silent.local_addr().expect("it is bound"));
-    let onion = &nodes[0].service.onion;
-    let _flood = Introducer::following(lab, client, onion, nowhere, PACE);
+    let onion = &nodes[0].onion;
+    let _flood = Introducer::following(lab(), client(), onion, Meeting::Nowhere, PACE);
     agreed(&nodes, "the founder takes the clients beyond the second node's rate", || {
-        let status = nodes[1].service.service_status();
-        (status["instances"][0]["handed_to_nodes_total"].as_u64()? >= 10).then_some(())
+        nodes[1].total("handed_to_nodes_total") >= 10
     });
     // A tightened node refers no client, so its queue fills.
-    let mut tighten = Command::new(support::binary());
-    tighten.args(["admission", "tighten", "--rate", "1", "--effort", "8", "--for", "600"]);
-    tighten.arg("--socket").arg(state_dir(&nodes[1].service).join("admin.sock"));
-    assert!(tighten.status().expect("the binary was built").success());
-    nodes.iter().for_each(|node| wait_for(&node.service, "suggested_effort", |effort| effort > 0));
-    wait_for_renewal(&nodes[1].service, 1);
-    let tor = lab.client_with("pow-nodes", "").expect("it starts");
+    nodes[1].ask("admission tighten --rate 1 --effort 8 --for 600");
+    nodes.iter().for_each(|node| wait_for(node, "suggested_effort", |effort| effort > 0));
+    wait_for_renewal(&nodes[1], 1);
+    let tor = newcomer("pow-nodes");
     agreed(&nodes, "each node has verified a solution", || {
         // The client may have fetched a descriptor before the effort was in it.
         tor.control().ok()?.fetch_descriptor(onion).ok()?;
         tor.stream(onion, 80, &fresh_user()).ok()?;
-        nodes.iter().all(|node| pow(&node.service, "verified_total") > 0).then_some(())
+        nodes.iter().all(|node| pow(node, "verified_total") > 0).then_some(())
     });
-    assert!(nodes.iter().all(|node| pow(&node.service, "invalid_total") == 0));
+    assert!(nodes.iter().all(|node| pow(node, "invalid_total") == 0));
 }

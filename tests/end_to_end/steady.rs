@@ -3,103 +3,70 @@
 
 use std::time::Duration;
 
-use nix::sys::signal::{Signal, kill};
-use rustbalance_lab::open_loop::{OpenLoop, Request, fetch_page};
+use kit::{Client, Config, Process, Signal, Visitors, fetch_page};
 use rustbalance_lab::pattern::WrongByte;
-use rustbalance_lab::{Client, Lab, wait_until};
+use support::upgrading::LoggedClient;
 
-use crate::service::{Service, Spec, sum_of_instances};
-use crate::upgrading::{LoggedClient, process, replace};
+use crate::scene::{Steps as _, assert_all_served, client, lab, let_come};
 
 /// New clients a second: twice the circuits that a guard allows an address with two links.
 const RATE: u32 = 4;
 /// New clients before and after an event.
 const CLIENTS: usize = 20;
-/// The introduction points of [`Spec::default`].
-const POINTS: u64 = 6;
-/// C tor's log line for an introduction at a point that the relay does not know.
-const REFUSED: &str = "INTRODUCE_ACK nack";
 
-fn spec(lab: &Lab) -> Spec {
-    let backends = vec![lab.pattern_backend().expect("the lab's directory is writable")];
-    Spec { backends, top_lines: "drain_s = 10".to_owned(), ..Spec::default() }
-}
-
-/// Waits until the service has all its points, and then until `client` holds a descriptor.
-fn start(lab: &Lab, spec: &Spec, client: &Client) -> Service {
-    let service = Service::start(lab, spec);
+/// Starts a service, and a client that holds a descriptor with all its points.
+fn start() -> (Process, LoggedClient) {
+    let backend = lab().pattern_backend().expect("the lab's directory is writable");
+    let service = Config::new().backends([backend]).with("drain_s = 10").start(lab());
+    let holder = LoggedClient::start(lab(), "holder", "");
     wait_for_points(&service);
-    wait_until("a first page", 120, || fetch_page(client, &service.onion).ok())
-        .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
-    service
+    service.wait_until("a first page", 120, || fetch_page(&holder.client, &service.onion).ok());
+    (service, holder)
 }
 
-fn wait_for_points(service: &Service) {
-    let points = || sum_of_instances(&service.service_status(), "intro_points");
-    wait_until("all points are established", 120, || (points() >= POINTS).then_some(()))
-        .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
+fn wait_for_points(service: &Process) {
+    service.wait_until("all points are established", 120, || service.total("intro_points") >= 6);
 }
 
 /// Starts a load, and returns when [`CLIENTS`] have begun.
-fn offer(client: &Client, service: &Service) -> OpenLoop {
+fn offer(client: &Client, service: &Process) -> Visitors {
     let patient = client.clone().with_timeout(Duration::from_secs(120));
-    let load = OpenLoop::start(&[patient], &service.onion, RATE);
-    offer_more(&load);
-    load
+    let visitors = Visitors::pages(&[patient], &service.onion, RATE);
+    let_come(&visitors, CLIENTS);
+    visitors
 }
 
-fn offer_more(load: &OpenLoop) {
-    let enough = load.offered() + CLIENTS;
-    wait_until("clients begin", 120, || (load.offered() >= enough).then_some(()))
-        .expect("the load does not wait for the service");
-}
-
-/// Asserts that every client was served, and that no point of its descriptor was gone.
-fn assert_served(requests: &[Request], holder: &LoggedClient, service: &Service) {
-    let errors = requests.iter().filter_map(|request| request.result.as_ref().err());
-    let lost: Vec<String> = errors.map(ToString::to_string).collect();
-    let refused = holder.count(REFUSED);
-    println!("{} clients, {} lost, {refused} introductions refused", requests.len(), lost.len());
-    assert!(lost.is_empty() && refused == 0, "{lost:?}\n{}", service.log());
+/// Asserts that every client was served, and that no relay has refused a point of its descriptor.
+#[track_caller]
+fn assert_served(visitors: Visitors, holder: &LoggedClient, service: &Process) {
+    assert_all_served(visitors, service);
+    assert_eq!(holder.count("INTRODUCE_ACK nack"), 0, "{}", service.log());
 }
 
 #[test]
 fn an_upgrade_under_load_loses_no_client_and_rations_no_circuit() {
-    let (lab, _) = crate::lab();
-    let holder = LoggedClient::start(lab, "holder", "");
-    let service = start(lab, &spec(lab), &holder.client);
-    let load = offer(&holder.client, &service);
-    let new = replace(lab, &service).unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
-    offer_more(&load);
-    let requests = load.finish();
-    let rationed = sum_of_instances(&service.service_status(), "rendezvous_braked_total");
-    kill(process(new), Signal::SIGKILL).expect("the new process runs");
-    assert_served(&requests, &holder, &service);
-    assert_eq!(rationed, 0, "{}", service.log());
+    let (service, holder) = start();
+    let visitors = offer(&holder.client, &service);
+    service.expect(service.try_replace());
+    let_come(&visitors, CLIENTS);
+    assert_served(visitors, &holder, &service);
+    assert_eq!(service.total("rendezvous_braked_total"), 0, "{}", service.log());
 }
 
 /// The clients that come while no process runs may be lost. They have a tor of their own, since C
 /// tor avoids a point for two minutes after a refusal.
 #[test]
 fn after_a_crash_under_load_clients_are_served_with_the_descriptor_that_they_hold() {
-    let (lab, client) = crate::lab();
-    let holder = LoggedClient::start(lab, "holder", "");
-    let spec = spec(lab);
-    let mut crashed = start(lab, &spec, &holder.client);
-    let load = offer(client, &crashed);
-    crashed.signal(Signal::SIGKILL);
-    crashed.wait(60);
-    let service = Service::start_in(lab, &spec, crashed.take_dir());
+    let (mut service, holder) = start();
+    let over_the_gap = offer(client(), &service);
+    service.restart(Signal::SIGKILL, &service.config.clone());
     wait_for_points(&service);
-    assert_served(&offer(&holder.client, &service).finish(), &holder, &service);
+    assert_served(offer(&holder.client, &service), &holder, &service);
 
-    let requests = load.finish();
-    let errors: Vec<_> =
-        requests.iter().filter_map(|request| request.result.as_ref().err()).collect();
-    println!("{} of {} clients were lost over the crash", errors.len(), requests.len());
-    assert!(!errors.iter().any(|error| error.is::<WrongByte>()), "{errors:?}");
-    wait_until("the tor that met the gap is served", 90, || {
-        fetch_page(client, &service.onion).ok()
-    })
-    .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
+    let tally = over_the_gap.finish();
+    println!("over the crash: {tally}");
+    let mut errors = tally.iter().filter_map(|visit| visit.result.as_ref().err());
+    assert!(!errors.any(|error| error.is::<WrongByte>()));
+    let fetch = || fetch_page(client(), &service.onion).ok();
+    service.wait_until("the tor that met the gap is served", 90, fetch);
 }

@@ -1,206 +1,169 @@
 //! What the service reports to systemd: a socket of the test takes systemd's place.
 
-use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::os::fd::AsFd as _;
 use std::os::unix::net::{UnixDatagram, UnixListener, UnixStream};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+use std::time::Duration;
 
-use nix::sys::signal::{Signal, kill};
-use rustbalance_lab::client::fresh_user;
-use rustbalance_lab::measure::has_ended;
-use rustbalance_lab::wait_until;
+use command_fds::{CommandFdExt as _, FdMapping};
+use kit::{Config, Json as _, Place, Process, Signal, assert_has, echoes, send_signal};
+use rustbalance_types::sync::Mutex;
 
-use crate::service::{Service, Spec, echo, state_dir};
-use crate::upgrading::{process, serving, upgrade};
+use crate::scene::{Steps as _, echoing, lab, start};
+
+const ALIVE: &str = "WATCHDOG=1";
 
 /// In systemd's place: reads each message at once, as systemd does.
-struct Manager {
-    /// The socket's directory.
-    dir: tempfile::TempDir,
+pub(crate) struct Manager {
+    place: Place,
     /// Every line so far.
     told: Arc<Mutex<Vec<String>>>,
 }
 
 impl Manager {
-    /// Listen.
-    fn new() -> Manager {
-        let dir = tempfile::tempdir().expect("a temporary directory can be made");
-        let socket = UnixDatagram::bind(dir.path().join("notify")).expect("the path is short");
-        let told = Arc::new(Mutex::new(Vec::new()));
+    pub(crate) fn new() -> Manager {
+        let (place, told) = (Place::new(), Arc::<Mutex<Vec<_>>>::default());
+        let socket = UnixDatagram::bind(place.path("notify")).expect("the path is short");
         let lines = Arc::clone(&told);
         // Ends with the test program.
         std::thread::spawn(move || {
             let mut message = [0; 4096];
             while let Ok(length) = socket.recv(&mut message) {
                 let text = String::from_utf8_lossy(&message[..length]);
-                lines.lock().expect("no panic").extend(text.lines().map(str::to_owned));
+                lines.lock().extend(text.lines().map(str::to_owned));
             }
         });
-        Manager { dir, told }
+        Manager { place, told }
     }
 
-    /// A service that reports to this one, with a watchdog of two seconds.
-    fn start(&self, fault: &str) -> Service {
-        self.start_with(&Spec::default(), fault)
+    /// Has a process report to this manager.
+    pub(crate) fn manage(&self, config: Config) -> Config {
+        config.env("NOTIFY_SOCKET", self.place.name("notify"))
     }
 
-    fn start_with(&self, spec: &Spec, fault: &str) -> Service {
-        let (lab, _) = crate::lab();
-        let socket = self.dir.path().join("notify");
-        let socket = socket.to_str().expect("it is UTF-8");
-        let environment =
-            [("NOTIFY_SOCKET", socket), ("WATCHDOG_USEC", "2000000"), ("RUSTBALANCE_FAULT", fault)];
-        Service::start_with_environment(lab, spec, &environment)
+    /// As [`Manager::manage`], with a watchdog of two seconds.
+    fn watch(&self, config: Config) -> Config {
+        self.manage(config).env("WATCHDOG_USEC", 2_000_000)
     }
 
-    /// How often something was told so far.
+    /// Returns how many lines have begun with `what`.
     fn count(&self, what: &str) -> usize {
-        let told = self.told.lock().expect("no panic");
-        told.iter().filter(|line| line.starts_with(what)).count()
+        self.told.lock().iter().filter(|line| line.starts_with(what)).count()
     }
 
-    /// Wait until something has been told this often.
-    fn wait_for(&self, what: &str, times: usize, seconds: u64) -> bool {
-        wait_until(what, seconds, || (self.count(what) >= times).then_some(())).is_ok()
-    }
-
-    /// Wait until something is told once more than when this is called.
-    fn wait_for_another(&self, what: &str, seconds: u64) -> bool {
-        self.wait_for(what, self.count(what) + 1, seconds)
+    /// Waits until `service` has told something so often.
+    #[track_caller]
+    pub(crate) fn wait_for(&self, service: &Process, what: &str, times: usize) {
+        service.wait_until(what, 120, || self.count(what) >= times);
     }
 }
 
 #[test]
 fn systemd_is_told_of_ready_alive_and_stopping() {
     let manager = Manager::new();
-    let mut service = manager.start("");
-    // Long waits: the lab shares two cores with whatever else the machine does.
-    assert!(manager.wait_for("READY=1", 1, 30), "{}", service.log());
+    let service = manager.watch(Config::new()).start(lab());
+    manager.wait_for(&service, "READY=1", 1);
     assert!(manager.count("STATUS=") > 0);
-    for _ in 0..3 {
-        assert!(manager.wait_for_another("WATCHDOG=1", 20), "every core runs\n{}", service.log());
-    }
+    manager.wait_for(&service, ALIVE, manager.count(ALIVE) + 3);
     // Messages from before the signal are counted before it: the answer may come at once.
     assert_eq!(manager.count("READY=1"), 1);
     service.signal(Signal::SIGHUP);
-    let read_again = manager.wait_for("READY=1", 2, 30);
-    assert!(read_again, "it has read its configuration again\n{}", service.log());
-    assert_eq!((manager.count("RELOADING=1"), manager.count("MONOTONIC_USEC=")), (1, 1));
-    assert_eq!(manager.count("STOPPING=1"), 0);
-    service.signal(Signal::SIGTERM);
-    assert!(service.wait(30).success());
+    manager.wait_for(&service, "READY=1", 2);
+    assert_eq!(
+        ["RELOADING=1", "MONOTONIC_USEC=", "STOPPING=1"].map(|it| manager.count(it)),
+        [1, 1, 0]
+    );
+    assert!(service.stop(30).success());
+    manager.wait_for(&service, "STOPPING=1", 1);
     assert_eq!(manager.count("STOPPING=1"), 1);
 }
 
 #[test]
 fn a_core_that_hangs_starves_the_watchdog() {
     let manager = Manager::new();
-    let service = manager.start("core-hung:1:5");
-    assert!(manager.wait_for("WATCHDOG=1", 1, 20), "every core runs at first");
-    service.wait_for_log("not alive", 30);
-    assert!(service.log().contains("data-1"), "{}", service.log());
-    assert!(!manager.wait_for_another("WATCHDOG=1", 4), "a core hangs");
+    let fault = format!("core-hung:1:{}", manager.place.name("now"));
+    let service = manager.watch(Config::new().fault(fault)).start(lab());
+    manager.wait_for(&service, ALIVE, manager.count(ALIVE) + 1);
+    // On a busy machine any core may have been late before.
+    let before = service.err().len();
+    manager.place.write("now", "");
+    service.wait_until("the log names the core", 30, || {
+        service.err()[before..].lines().any(|it| it.contains("not alive") && it.contains("data-1"))
+    });
+    let told = manager.count(ALIVE);
+    kit::pause(Duration::from_secs(4));
+    assert_eq!(manager.count(ALIVE), told, "a core hangs");
 }
 
 /// Proves that the command returns when the main process has changed, before the old process has
 /// drained; and that the old process neither stops the unit nor delays its restart.
 #[test]
 fn the_upgrade_command_returns_when_systemd_has_a_new_main_process() {
-    let (lab, client) = crate::lab();
     let manager = Manager::new();
-    let spec =
-        Spec { backends: vec![echo()], top_lines: "drain_s = 600".into(), ..Spec::default() };
-    let mut service = manager.start_with(&spec, "");
-    let _held = client.stream(&service.onion, 80, &fresh_user()).expect("the service is ready");
-    let socket = state_dir(&service).join("admin.sock");
-    let upgrade = || {
-        let output =
-            lab.command(support::binary()).args(["upgrade", "--socket"]).arg(&socket).output();
-        let output = output.expect("the binary was built");
-        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-        println!("{text}");
-        (output.status.code(), text)
-    };
-    let (code, text) = upgrade();
-    let new = serving(&service).expect("a process answers");
-    lab.keep(new.try_into().expect("pids are small")).expect("the process runs");
-    assert!(
-        code == Some(0) && text.contains(&format!("{new} has taken over")),
-        "{}",
-        service.log()
-    );
-    let version = env!("CARGO_PKG_VERSION");
-    assert!(text.contains(&format!("version {version}, starts the new program")), "{text}");
-    assert!(text.contains(&format!("new process: version {version} from /")), "{text}");
-    assert!(manager.wait_for(&format!("MAINPID={new}"), 1, 30));
+    let service = start(&manager.watch(echoing().with("drain_s = 600")));
+    let _held = service.open();
+    let upgraded = service.run("upgrade");
+    let (new, version) = (service.serving().expect("a process answers"), env!("CARGO_PKG_VERSION"));
+    service.adopt(new);
+    assert_eq!(upgraded.code, 0, "{upgraded:?}\n{}", service.log());
+    let text = upgraded.out + &upgraded.err;
+    assert_has(&text, &[&format!("{new} has taken over")]);
+    assert_has(&text, &[&format!("version {version}, starts the new program")]);
+    assert_has(&text, &[&format!("new process: version {version} from /")]);
+    manager.wait_for(&service, &format!("MAINPID={new}"), 1);
 
     service.signal(Signal::SIGTERM);
-    wait_until("the old process drains", 30, || service.log().find("a second signal"))
-        .expect("the stream keeps the old process running");
-    kill(process(new), Signal::SIGKILL).expect("the new process runs");
+    service.wait_for_log("a second signal", 30);
+    send_signal(new, Signal::SIGKILL);
     service.wait(60);
     assert_eq!(manager.count("STOPPING=1"), 0);
 }
 
-/// Ask for the file `who`, to the end.
-fn ask(mut connection: impl Read + Write) {
-    connection.write_all(b"GET /who HTTP/1.0\r\n\r\n").expect("it is open");
-    let mut answer = String::new();
-    connection.read_to_string(&mut answer).expect("it is served");
-    assert!(answer.ends_with("nginx"), "{answer}");
-}
-
 #[test]
 fn sockets_that_systemd_has_bound_are_served_also_by_the_next_process() {
-    let (lab, _) = crate::lab();
-    let root = tempfile::tempdir().expect("a temporary directory can be made");
-    std::fs::write(root.path().join("who"), "nginx").expect("a file can be written");
-    let nginx = lab.nginx(root.path()).expect("nginx starts");
-    let path = root.path().join("front.sock");
+    let place = Place::new();
+    let path = place.name("front.sock");
     let unix = UnixListener::bind(&path).expect("the path is free");
-    let [tcp, spare] = [0; 2].map(|_| TcpListener::bind("127.0.0.1:0").expect("loopback is up"));
-    let address = tcp.local_addr().expect("it is bound");
-    let listen = |address: &str| format!("[[listen]]\naddress = \"{address}\"\nvirtual = 80\n");
-    let spec = Spec {
-        backends: vec![nginx.address.to_string()],
-        top_lines: "drain_s = 3".to_owned(),
-        port_lines: [format!("unix:{}", path.display()), address.to_string()]
-            .map(|address| listen(&address))
-            .concat(),
-        ..Spec::default()
-    };
-    let connect = || TcpStream::connect(address).expect("somebody listens");
+    let [address, unused] = [kit::free_address(), kit::free_address()];
+    let [tcp, spare] = [address, unused].map(|it| TcpListener::bind(it).expect("the port is free"));
+    let connect = || TcpStream::connect(address).expect("the socket listens");
     // Before there is a process: that is what such a socket is for.
-    let early = connect();
-    let copy = |listener: &TcpListener| listener.try_clone().expect("descriptors are left").into();
-    let file = unix.try_clone().expect("descriptors are left").into();
-    let sockets = vec![(file, "front"), (copy(&tcp), "port"), (copy(&spare), "spare")];
-    let service = Service::start_with_sockets(lab, &spec, sockets);
-    let served = || {
-        ask(connect());
-        ask(UnixStream::connect(&path).expect("somebody listens"));
-        let listens = service.status()["listens"].clone();
-        assert_eq!((&listens[0]["passed"], &listens[1]["passed"]), (&true.into(), &true.into()));
+    let mut early = connect();
+
+    // systemd knows the process's number when it writes the environment; here a shell does.
+    let mut shell = lab().command("sh");
+    shell.args(["-c", "export LISTEN_PID=$$; exec \"$@\"", "sh", kit::binary()]);
+    let copies = [unix.as_fd(), tcp.as_fd(), spare.as_fd()].map(|fd| fd.try_clone_to_owned());
+    let copies = (3..).zip(copies.into_iter().flatten());
+    let mappings = copies.map(|(child_fd, parent_fd)| FdMapping { parent_fd, child_fd });
+    shell.fd_mappings(mappings.collect()).expect("each has a number of its own");
+    let config = echoing().with("drain_s = 3").listen(format!("unix:{path}")).listen(address);
+    let config = config.env("LISTEN_FDS", 3).env("LISTEN_FDNAMES", "front:port:spare");
+    let mut service = config.launch_by(shell, lab(), &place);
+    service.wait_until_ready();
+
+    let assert_served = || {
+        assert!(echoes(&mut connect(), 5));
+        assert!(echoes(&mut UnixStream::connect(&path).expect("the socket listens"), 5));
+        let listens = service.status()["listens"].take();
+        assert_eq!(Vec::from_iter(listens.list().iter().map(|it| &it["passed"])), [true; 2]);
     };
-    ask(early);
-    served();
-    let spare = spare.local_addr().expect("it is bound");
-    assert!(service.log().contains(&format!("{spare} (spare)")), "{}", service.log());
-    // No child gets one by chance: the last digit but five of the flags is O_CLOEXEC's.
+    assert!(echoes(&mut early, 5));
+    drop(early);
+    assert_served();
+    assert_has(&service.log(), &[&format!("{unused} (spare)")]);
+    // No child gets one by chance.
     for fd in 3..=5 {
-        let flags = std::fs::read_to_string(format!("/proc/{}/fdinfo/{fd}", service.pid()));
-        let flags = flags.expect("it is open");
-        let flags = flags.lines().find_map(|line| line.strip_prefix("flags:"));
-        let flags = u32::from_str_radix(flags.expect("it has flags").trim(), 8);
-        assert_ne!(flags.expect("a number") & 0o2_000_000, 0, "{fd}");
+        let info = service.proc(&format!("fdinfo/{fd}"));
+        let flags = info.lines().find_map(|line| line.strip_prefix("flags:")).expect("Linux tells");
+        let flags = i32::from_str_radix(flags.trim(), 8).expect("the flags are octal");
+        assert_ne!(flags & nix::libc::O_CLOEXEC, 0, "{fd}");
     }
-    upgrade(lab, &service).unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
-    served();
-    let last = serving(&service).expect("it answers");
-    assert_ne!(last, u64::from(service.pid()));
-    kill(process(last), Signal::SIGTERM).expect("it runs");
-    wait_until("it ends", 30, || has_ended(last).then_some(())).expect("it drains");
+    assert_ne!(service.upgrade(), service.pid());
+    assert_served();
+    service.end(30);
     // They are systemd's as before.
-    let _late = connect();
-    assert!(path.exists());
+    connect();
+    assert!(place.has("front.sock"));
 }

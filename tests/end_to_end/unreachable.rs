@@ -1,233 +1,183 @@
 //! A process says when it cannot serve, and what cannot serve gets no client while something else
 //! can: a Tor stack, a node with one dead port, a stopping node. The last node serves on.
 
-use std::process::Command;
+use kit::cluster::{Cluster, Keys, QUICK_CHECKS, agreed, publisher_of};
+use kit::manual::recipe;
+use kit::{
+    Answer, Client, Config, Place, Process, Signal, Visitors, echo, echoes, fetch_page, fresh_user,
+};
+use rustbalance_lab::Latency;
+use rustbalance_lab::client::Stream;
 
-use nix::sys::signal::Signal;
-use rustbalance_lab::client::{Stream, fresh_user};
-use rustbalance_lab::open_loop::{OpenLoop, fetch_page};
-use rustbalance_lab::{Client, Latency, skipped, wait_until};
-use rustbalance_types::clock;
-use serde_json::Value;
-use support::manual::recipe;
-use support::nodes::{Keys, Node, agreed, cluster_with, publisher_of};
-use support::service::{Service, Spec, echo, echoes, state_dir, sum_of_instances};
+use crate::clients::authorized;
+use crate::nodes::publisher;
+use crate::scene::{
+    PRIVATE, Steps as _, assert_all_served, client, far, has_published, lab, let_come, newcomer,
+    timed,
+};
 
-use crate::clients;
-
-/// Runs a command line of `rustbalance` for a service. Returns its exit code and its output.
-fn run(service: &Service, line: &str) -> (Option<i32>, String) {
-    let mut command = Command::new(support::binary());
-    command.args(line.split_whitespace().skip(1));
-    command.arg("--socket").arg(state_dir(service).join("admin.sock"));
-    let done = command.output().expect("the binary was built");
-    (done.status.code(), String::from_utf8_lossy(&done.stdout).into_owned())
+/// Runs the command of a step of the manual.
+fn follow(service: &Process, heading: &str, changes: &[(&str, &str)]) -> Answer {
+    let line = recipe("docs/runbooks/unreachable.md", heading, changes);
+    service.run(line.strip_prefix("rustbalance ").expect("the step is a command"))
 }
 
 /// Follows the manual's first step until the process says that `step` fails, or else `ready`.
-fn wait_for_step(service: &Service, step: Option<&str>) {
-    let command = recipe("docs/runbooks/unreachable.md", "1. Ask the process", &[]);
+#[track_caller]
+fn wait_for_step(service: &Process, step: Option<&str>) {
     let expected = step.map_or("ready\n".to_owned(), |step| format!("main: not ready ({step}: "));
-    let begun = clock::now();
-    wait_until(&expected, 90, || {
-        let (code, printed) = run(service, &command);
-        (code == Some(step.is_some().into()) && printed.starts_with(&expected)).then_some(())
-    })
-    .unwrap_or_else(|error| panic!("{error}: {:#}\n{}", service.status(), service.log()));
-    println!("{step:?} after {:.1?}", clock::since(begun));
+    timed(&format!("{step:?}"), || {
+        service.wait_until(&expected, 90, || {
+            let answer = follow(service, "1. Ask the process", &[]);
+            answer.code == i32::from(step.is_some()) && answer.out.starts_with(&expected)
+        });
+    });
+}
+
+/// Has so many new clients come at `rate`, all of which have to be served.
+#[track_caller]
+fn assert_serves(service: &Process, client: Client, rate: u32, clients: usize) {
+    let visitors = Visitors::pages(&[client], &service.onion, rate);
+    let_come(&visitors, clients);
+    assert_all_served(visitors, service);
 }
 
 #[test]
 fn the_manuals_steps_name_a_dead_backend_and_a_lost_network_without_any_client() {
-    if !nix::unistd::geteuid().is_root() {
-        return skipped("a network namespace needs root");
-    }
-    let (lab, far) = crate::lab().0.far(Latency::ms(5, 0)).expect("root can make a namespace");
+    let Some((lab, far)) = far(Latency::ms(5, 0)) else { return };
     let backend = echo();
-    far.reach(backend.parse().expect("it is an address")).expect("the namespace has the port");
-    let service =
-        Service::start(&lab, &Spec { backends: vec![backend.clone()], ..Spec::default() });
-    assert_eq!(run(&service, "rustbalance status --ready"), (Some(0), "ready\n".to_owned()));
-    let verify = recipe("docs/runbooks/unreachable.md", "2. Ask the HSDirs", &[]);
-    wait_until("all HSDirs have it", 90, || (run(&service, &verify).0 == Some(0)).then_some(()))
-        .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
+    far.reach(backend.parse().expect("the echo has an address")).expect("the namespace is new");
+    let service = Config::new().backends([&backend]).start(&lab);
+    assert_eq!(service.ask("status --ready"), "ready");
+    service.wait_until("all HSDirs have it", 90, || {
+        follow(&service, "2. Ask the HSDirs", &[]).code == 0
+    });
 
-    assert_eq!(run(&service, &format!("rustbalance backend drain {backend}")).0, Some(0));
+    service.ask(["backend", "drain", &backend]);
     wait_for_step(&service, Some("backend"));
-    let main = service.service_status();
-    assert_eq!((&main["state"], &main["serving"]["level"]), (&"degraded".into(), &"down".into()));
-    assert_eq!(run(&service, "rustbalance status").0, Some(0), "the process is alive");
-    assert_eq!(run(&service, &format!("rustbalance backend ready {backend}")).0, Some(0));
+    let main = service.main();
+    assert_eq!([&main["state"], &main["serving"]["level"]], ["degraded", "down"]);
+    assert_eq!(service.run("status").code, 0, "the process is alive");
+    service.ask(["backend", "ready", &backend]);
     wait_for_step(&service, None);
 
     lab.relays().iter().for_each(|relay| far.block(&relay.nickname));
     wait_for_step(&service, Some("guards"));
     assert!(service.status()["network"]["trouble"].is_string());
-    let counts_none = || run(&service, "rustbalance status").1.starts_with("Aggregating 0/2 ");
-    wait_until("no instance counts as reached", 60, || counts_none().then_some(()))
-        .unwrap_or_else(|error| panic!("{error}: {:#}", service.status()));
+    let counts_none = || service.run("status").out.starts_with("Aggregating 0/2 ");
+    service.wait_until("no instance counts as reached", 60, counts_none);
     far.unblock_all();
     wait_for_step(&service, None);
-    let probe = recipe(
-        "docs/runbooks/unreachable.md",
-        "3. Visit the service",
-        &[("ADDRESS.onion", &service.onion)],
-    );
     // The HSDirs may still list points from before the outage.
-    wait_until("a probe is served", 90, || (run(&service, &probe).0 == Some(0)).then_some(()))
-        .unwrap_or_else(|error| panic!("{error}: {}\n{}", run(&service, &probe).1, service.log()));
+    service.wait_until("a probe is served", 90, || {
+        follow(&service, "3. Visit the service", &[("ADDRESS.onion", &service.onion)]).code == 0
+    });
 }
 
 /// One stack's source address has no route. At the second start that is the first stack, through
 /// which descriptors are uploaded otherwise.
 #[test]
 fn a_stack_without_a_guard_gets_neither_clients_nor_uploads() {
-    if !nix::unistd::geteuid().is_root() {
-        return skipped("a network namespace needs root");
-    }
-    let near = &crate::lab().0;
-    let (lab, _far) = near.far(Latency::ms(5, 0)).expect("root can make a namespace");
-    let ip = |line: &str| {
-        let status = lab.command("ip").args(line.split_whitespace()).status();
-        assert!(status.expect("iproute2 is installed").success(), "{line}");
-    };
+    let Some((lab, _far)) = far(Latency::ms(5, 0)) else { return };
+    let ip = |line: &str| Answer::of(lab.command("ip").args(line.split(' '))).ok();
     // The rule for local addresses would precede every other rule.
     ip("rule add pref 100 lookup local");
     ip("rule del pref 0");
-    let sources = ["127.0.1.9", "127.0.1.10"];
-    let backends = vec![near.pattern_backend().expect("the backend listens")];
-    let mut dir = tempfile::tempdir().expect("a temporary directory can be made");
+    let (sources, place) = (["127.0.1.9", "127.0.1.10"], Place::new());
+    let config = Config::new().backends([lab.pattern_backend().expect("the backend listens")]);
+    let config = config.with(format!("[turbo]\nstacks = 2\nsource_addresses = {sources:?}"));
     for dead in [1, 0] {
         ip(&format!("rule add pref 10 from {} prohibit", sources[dead]));
-        let turbo_lines = format!("stacks = 2\nsource_addresses = {sources:?}\n");
-        let spec = Spec { backends: backends.clone(), turbo_lines, ..Spec::default() };
-        let mut service = Service::start_in(&lab, &spec, dir);
-        let is_known = |status: &Value| {
+        let service = config.start_in(&lab, &place);
+        let status = service.wait_for("the stack is down", 60, |status| {
             status["stacks"][dead]["step"] == "guards" && status["serving"]["level"] == "degraded"
-        };
-        let status = wait_until("the stack is down", 60, || service.try_status().filter(is_known))
-            .unwrap_or_else(|error| panic!("{error}: {:#}", service.status()));
+        });
         assert!(status["ready"] == true && status["network"]["trouble"].is_string(), "{status:#}");
-        let client = near.client(&format!("stack-{dead}")).expect("a client starts");
-        let load = OpenLoop::start(&[client], &service.onion, 4);
-        wait_until("clients come", 60, || (load.offered() >= 24).then_some(())).expect("they do");
-        let lost = load.finish().into_iter().filter_map(|request| request.result.err());
-        assert_eq!(Vec::from_iter(lost.map(|error| format!("{error:#}"))), [""; 0]);
-        assert_eq!(service.service_status()["instances"][dead]["rendezvous_failed_total"], 0);
-        service.signal(Signal::SIGTERM);
-        service.wait(60);
-        dir = service.take_dir();
+        assert_serves(&service, newcomer("of-one-stack"), 4, 24);
+        assert_eq!(service.counts("rendezvous_failed_total")[dead], 0);
+        service.stop(60);
         ip("rule del pref 10");
     }
 }
 
-fn open_streams(node: &Node) -> u64 {
-    sum_of_instances(&node.service.service_status(), "streams_open")
+/// Starts two nodes in front of a backend, with these lines. Returns the publisher's index too.
+fn two_nodes(backend: &str, lines: &str) -> (Cluster, usize) {
+    let nodes = Cluster::start_with(lab(), 2, Keys::Copied, |_, _, config| {
+        config.backends([backend]).port(QUICK_CHECKS).with(lines)
+    });
+    let publisher = publisher_of(&nodes, 6);
+    (nodes, publisher)
 }
 
-/// Opens a stream for `user`, and returns it if `node` has taken it.
-fn stream_through(node: &Node, client: &Client, user: &str) -> Option<Stream> {
-    let served = || sum_of_instances(&node.service.service_status(), "streams_total");
-    let before = served();
-    client.stream(&node.service.onion, 80, user).ok().filter(|_| served() > before)
+/// Opens streams as new clients until the first node takes one. Returns that one with its user.
+fn stream_to_the_first(nodes: &[Process]) -> (Stream, String) {
+    agreed(nodes, "a stream is on the first node", || {
+        let (user, before) = (fresh_user(), nodes[0].total("streams_total"));
+        let stream = nodes[0].open_as(&user, 80).ok()?;
+        (nodes[0].total("streams_total") > before).then_some((stream, user))
+    })
 }
 
 #[test]
 fn a_node_with_one_dead_port_loses_no_new_client_and_one_request_of_a_returning_visitor() {
-    let lab = &crate::lab().0;
-    let backend = lab.pattern_backend().expect("the backend listens");
-    let second_port = "[[service.port]]\nvirtual = 81\nhello = true".to_owned();
-    let more = Spec { service_lines: second_port, ..Spec::default() };
-    let (nodes, _kept) = cluster_with(lab, &vec![vec![backend.clone()]; 2], Keys::Copied, &more);
-    publisher_of(&nodes, 6);
-    let client = lab.client("dead-port").expect("a client starts");
-    let onion = &nodes[0].service.onion;
-    let visitor = agreed(&nodes, "a visitor has a circuit to the first node", || {
-        let user = fresh_user();
-        stream_through(&nodes[0], &client, &user).map(|_| user)
-    });
-    agreed(&nodes, "the visitor's stream ends", || (open_streams(&nodes[0]) == 0).then_some(()));
+    let backend = lab().pattern_backend().expect("the backend listens");
+    let (nodes, _) = two_nodes(&backend, "[[service.port]]\nvirtual = 81\nhello = true");
+    let (first, (stream, visitor)) = (&nodes[0], stream_to_the_first(&nodes));
+    drop(stream);
+    agreed(&nodes, "the visitor's stream ends", || first.total("streams_open") == 0);
 
-    assert_eq!(run(&nodes[0].service, &format!("rustbalance backend drain {backend}")).0, Some(0));
-    let is_logged = || nodes[0].service.log().contains("degraded: no backend is up for port 80");
-    agreed(&nodes, "the node has noticed", || is_logged().then_some(()));
-    let load = OpenLoop::start(std::slice::from_ref(&client), onion, 2);
-    client.stream(onion, 80, &visitor).map(drop).expect_err("its circuit leads to the first node");
-    let circuits = || sum_of_instances(&nodes[0].service.service_status(), "rendezvous_open");
-    agreed(&nodes, "the circuit is closed", || (circuits() == 0).then_some(()));
+    first.ask(["backend", "drain", &backend]);
+    first.wait_for_log("degraded: no backend is up for port 80", 90);
+    let visitors = Visitors::pages(std::slice::from_ref(client()), &first.onion, 2);
+    first.open_as(&visitor, 80).expect_err("its circuit leads to the first node");
+    agreed(&nodes, "the circuit is closed", || first.total("rendezvous_open") == 0);
     agreed(&nodes, "the DESTROY has reached the client", || {
-        let circuits = client.control().ok()?.command("GETINFO circuit-status").ok()?.concat();
+        let circuits = client().control().ok()?.command("GETINFO circuit-status").ok()?.concat();
         let is_visitors = |line: &str| line.contains("HSCR_JOINED") && line.contains(&visitor);
         (!circuits.lines().any(is_visitors)).then_some(())
     });
-    client.stream(onion, 80, &visitor).map(drop).expect("the next request finds the other node");
-    let has_three_points = |descriptor: &Value| descriptor["intro_points"] == 3;
+    first.open_as(&visitor, 80).expect("the next request finds the other node");
     agreed(&nodes, "only the other node is published", || {
-        let descriptors = nodes.iter().find(|node| node.publishes())?.uploaded()?;
-        descriptors.iter().all(has_three_points).then_some(())
+        publisher(&nodes).is_some_and(|node| has_published(&node.main(), 3))
     });
-    let lost = load.finish().into_iter().filter_map(|request| request.result.err());
-    assert_eq!(Vec::from_iter(lost.map(|error| format!("{error:#}"))), [""; 0]);
-    let status = nodes[0].service.status();
+    assert_all_served(visitors, first);
+    let status = first.status();
     assert!(status["ready"] == true && status["serving"]["step"] == "backend", "{status:#}");
-    fetch_page(&client, onion).expect("the other node serves");
+    fetch_page(client(), &first.onion).expect("the other node serves");
 }
 
 #[test]
 fn a_stopping_node_takes_no_client_whose_stream_its_end_would_cut() {
-    let lab = &crate::lab().0;
-    let top_lines = "drain_s = 300".to_owned();
-    let more = Spec { top_lines, ..Spec::default() };
-    let (mut nodes, _kept) = cluster_with(lab, &vec![vec![echo()]; 2], Keys::Copied, &more);
-    publisher_of(&nodes, 6);
-    let client = lab.client("rolling").expect("a client starts");
-    let onion = nodes[0].service.onion.clone();
-    let open = || client.stream(&onion, 80, &fresh_user());
-    let mut early = agreed(&nodes, "a stream is on the first node", || {
-        stream_through(&nodes[0], &client, &fresh_user())
-    });
-    nodes[0].service.signal(Signal::SIGTERM);
+    let (nodes, _) = two_nodes(&echo(), "drain_s = 300");
+    let (first, (mut early, _)) = (&nodes[0], stream_to_the_first(&nodes));
+    first.signal(Signal::SIGTERM);
     // The points close one after another, and each serves the clients that reach it before then.
-    let points = || sum_of_instances(&nodes[0].service.service_status(), "intro_points");
-    agreed(&nodes, "the node closes its points", || (points() == 0).then_some(()));
-    let mut late = Vec::new();
-    agreed(&nodes, "eight more clients come", || {
-        late.extend(open().ok());
-        (late.len() == 8).then_some(())
-    });
-    assert_eq!(open_streams(&nodes[0]), 1, "only the early stream is on the first node");
+    agreed(&nodes, "the node closes its points", || first.total("intro_points") == 0);
+    let open = || first.open_as(&fresh_user(), 80).ok();
+    let mut late = [(); 8].map(|()| agreed(&nodes, "one more client comes", open));
+    assert_eq!(first.total("streams_open"), 1, "only the early stream is on the first node");
     assert!(echoes(&mut early, 1000));
     drop(early);
-    assert!(nodes[0].service.wait(60).success());
-    assert!(late.iter_mut().all(|stream| echoes(stream, 1000)), "{}", nodes[0].service.log());
+    assert!(first.wait(60).success());
+    assert!(late.iter_mut().all(|stream| echoes(stream, 1000)), "{}", first.log());
 }
 
 /// A removal replaces all introduction points, so the other client needs a new descriptor.
 #[test]
 fn the_survivor_of_two_nodes_publishes_the_removal_of_a_client_and_serves_the_other() {
-    let lab = &crate::lab().0;
-    let backend = lab.pattern_backend().expect("the backend listens");
-    let more = Spec { service_lines: clients::PRIVATE.to_owned(), ..Spec::default() };
-    let (mut nodes, _kept) = cluster_with(lab, &vec![vec![backend]; 2], Keys::Copied, &more);
-    let publisher = publisher_of(&nodes, 6);
-    let [alice, _] = ["alice", "bob"]
-        .map(|name| clients::run(&nodes[publisher].service, &["client", "add", name]));
-    nodes.remove(1 - publisher).service.signal(Signal::SIGKILL);
-    let is_alone = || nodes[0].cluster().is_some_and(|cluster| cluster["role"] == "island");
-    agreed(&nodes, "the survivor is alone", || is_alone().then_some(()));
-    let cluster = nodes[0].cluster().expect("it answers");
+    let (nodes, publisher) = two_nodes(&lab().pattern_backend().expect("it listens"), PRIVATE);
+    let survivor = &nodes[publisher];
+    let [alice, _] = ["alice", "bob"].map(|name| survivor.ask(["client", "add", name]));
+    nodes[1 - publisher].kill();
+    agreed(&nodes, "the survivor is alone", || survivor.cluster()["role"] == "island");
+    let cluster = survivor.cluster();
     let listed = ["members", "remembered"].map(|list| cluster[list].as_array().map_or(0, Vec::len));
     assert_eq!(listed[0] + listed[1], 2, "it still lists both nodes: {cluster:#}");
-    let revision = || nodes[0].uploaded()?[0]["revision"].as_u64();
+    let revision = || survivor.uploaded()?[0]["revision"].as_u64();
     let before = agreed(&nodes, "its descriptors are uploaded", revision);
-    clients::run(&nodes[0].service, &["client", "remove", "bob", "--keep-circuits"]);
-    let removed = clock::now();
-    agreed(&nodes, "the removal is published", || revision().filter(|now| *now > before));
-    println!("published {:.1?} after the removal", clock::since(removed));
-    let (client, _keys) = clients::client(lab, "of-the-survivor", &alice);
-    let load = OpenLoop::start(&[client], &nodes[0].service.onion, 2);
-    wait_until("clients come", 60, || (load.offered() >= 10).then_some(())).expect("they do");
-    let lost = load.finish().into_iter().filter_map(|request| request.result.err());
-    assert_eq!(Vec::from_iter(lost.map(|error| format!("{error:#}"))), [""; 0]);
-    assert_eq!(nodes[0].service.status()["ready"], true);
+    survivor.ask("client remove bob --keep-circuits");
+    let is_published = || revision() > Some(before);
+    timed("until the removal is published", || agreed(&nodes, "new descriptors", is_published));
+    assert_serves(survivor, authorized(&alice), 2, 10);
+    assert_eq!(survivor.status()["ready"], true);
 }

@@ -1,138 +1,104 @@
 //! A sealed master key in a cluster: in the memory of every node, and on no disk.
 
 use std::net::TcpListener;
-use std::os::unix::fs::{DirBuilderExt as _, FileExt as _};
-use std::os::unix::net::UnixDatagram;
+use std::os::unix::fs::FileExt as _;
 use std::path::Path;
-use std::process::Command;
-use std::time::Duration;
 
-use nix::sys::signal::Signal;
-use rustbalance_lab::Lab;
-use serde_json::Value;
-use support::nodes::{Node, aggregated, agreed, publisher_of};
-use support::upgrading::{process, serving, upgrade};
+use kit::cluster::{Cluster, Keys, NAMES, QUICK_CHECKS, aggregated, agreed, all, publisher_of};
+use kit::{
+    Answer, Client, Config, Json as _, Place, Process, Signal, Value, assert_has, free_address,
+};
 
-use crate::clients::PRIVATE;
-use crate::sealed::{PASSPHRASE, vault, with_passphrase};
-use crate::secrets::files;
-use crate::service::{Service, Spec, state_dir};
+use crate::nodes::{change, launch, relaunch, relaunch_all, relaunch_with};
+use crate::scene::{PRIVATE, Steps as _, client, lab, newcomer, says, start};
+use crate::sealed::{PASSPHRASE, sealed_key, unlock, unlock_unattended, vault};
+use crate::systemd::Manager;
 
-/// Three nodes after one unlock on the first, which has granted the others this; the directory of
-/// the sealed key; and the secret bytes of the key. `lines` end each `[[service]]` table.
-fn cluster(lab: &Lab, grants: [&str; 2], lines: &str) -> (Vec<Node>, tempfile::TempDir, Vec<u8>) {
-    let kept = tempfile::tempdir().expect("a temporary directory");
-    let at = |name: &str| kept.path().join(name).display().to_string();
-    let made = Command::new(support::binary()).args(["key", "new", &at("plain")]).output();
-    assert!(made.expect("the binary was built").status.success());
-    assert!(
-        with_passphrase(PASSPHRASE, &["key", "seal", &at("plain"), &at("sealed")]).status.success()
-    );
-    let secret = std::fs::read(at("plain")).expect("it was made")[32..].to_vec();
-    std::fs::remove_file(at("plain")).expect("it is there");
-    let more = |_| Spec {
-        turbo_lines: "[vault]\nunlock = \"wait\"".to_owned(),
-        service_lines: lines.to_owned(),
-        ..Spec::default()
-    };
-    let keys = [&at("sealed"), "cluster", "cluster"].map(str::to_owned);
-    let start = |(number, key): (usize, &String)| Node::start(lab, number, key, &[], &more);
-    let nodes: Vec<Node> = keys.iter().enumerate().map(start).collect();
-    agreed(&nodes, "they answer", || nodes.iter().all(|one| one.cluster().is_some()).then_some(()));
-    let (code, said) = run(&nodes[1], &["status", "--ready"]);
-    assert!(
-        code == 1 && said.contains("main: not served, because its keys have not come"),
-        "{said}"
-    );
-    nodes[0].order(&["init"]);
+/// The first line of a file of credentials.
+const CREDENTIALS: &[u8] = b"rustbalance credentials\n";
+
+/// Returns three nodes after one unlock on the first, which has granted the others this; and the
+/// secret bytes of the key. The operator has `sealed.key`.
+fn cluster(grants: [&str; 2], lines: &str) -> (Cluster, Vec<u8>) {
+    let (operator, secret) = sealed_key();
+    let config = Config::new().set("vault.unlock", "wait").with(lines);
+    let nodes = launch([&operator.name("sealed.key"), "cluster", "cluster"], &config);
+    told(nodes[1].run("status --ready"), 1, &["main: not served, because its keys have not come"]);
+    nodes[0].ask("cluster init");
     unlock(&nodes[0]);
     for (node, grant) in nodes[1..].iter().zip(grants) {
-        let identity = node.order(&["identity"]);
-        let ticket = nodes[0].order(&["ticket", "--grant", grant, "--for", identity.trim()]);
-        let said = node.order(&["join", ticket.trim()]);
+        let identity = node.ask("cluster identity");
+        let ticket = nodes[0].ask(format!("cluster ticket --grant {grant} --for {identity}"));
+        let said = node.ask(["cluster", "join", &ticket]);
         assert!(said.contains("in memory") && !said.to_lowercase().contains("unsealed"), "{said}");
     }
     wait_for(&nodes, ["open"; 3]);
-    (nodes, kept, secret)
+    (Cluster { nodes: nodes.into(), operator }, secret)
 }
 
-/// Run a command on a node: its exit code, and what it says.
-fn run(node: &Node, arguments: &[&str]) -> (i32, String) {
-    let socket = state_dir(&node.service).join("admin.sock");
-    let done = Command::new(support::binary()).args(arguments).arg("--socket").arg(socket).output();
-    let done = done.expect("the binary was built");
-    let said = String::from_utf8_lossy(&[done.stdout, done.stderr].concat()).into_owned();
-    (done.status.code().expect("it ends by itself"), said)
+/// Returns both outputs of a command.
+fn said(answer: Answer) -> String {
+    answer.out + &answer.err
 }
 
-/// `vault unlock`.
-fn unlock(node: &Node) {
-    assert_eq!(vault(&node.service, Some(PASSPHRASE), &["unlock"]), (0, "main: open\n".into()));
+/// Asserts the exit code, and that one output or the other has each of these words.
+#[track_caller]
+fn told(answer: Answer, code: i32, words: &[&str]) {
+    assert_eq!(answer.code, code, "{answer:?}");
+    assert_has(&said(answer), words);
 }
 
-/// The status of a node's keys.
-fn keys(node: &Node) -> Value {
-    node.service.try_status().unwrap_or_default()["services"][0]["vault"].clone()
+/// Returns the status of a node's keys.
+fn keys(node: &Process) -> Value {
+    node.try_status().unwrap_or_default()["services"][0]["vault"].clone()
 }
 
-/// Wait until the keys of the nodes are in these states.
-fn wait_for<const N: usize>(nodes: &[Node], states: [&str; N]) {
+/// Waits until the keys of the nodes are in these states.
+#[track_caller]
+fn wait_for<const N: usize>(nodes: &[Process], states: [&str; N]) {
     let is_so = || nodes.iter().zip(states).all(|(node, state)| keys(node)["state"] == state);
-    agreed(nodes, &format!("keys: {states:?}"), || is_so().then_some(()));
+    agreed(nodes, &format!("keys: {states:?}"), is_so);
 }
 
-/// Wait until a node says this of its keys, which are locked; returns all that it says.
-fn is_told(nodes: &[Node], number: usize, text: &str) -> String {
-    let reason = || keys(&nodes[number])["reason"].as_str().map(str::to_owned);
-    let reason = agreed(nodes, text, || reason().filter(|reason| reason.contains(text)));
-    assert_eq!(keys(&nodes[number])["state"], "locked");
-    assert_eq!(run(&nodes[number], &["status", "--ready"]).0, 1);
-    reason
+/// Waits until a node gives this reason for its locked keys. Returns the whole reason.
+#[track_caller]
+fn is_told(nodes: &[Process], number: usize, text: &str) -> String {
+    let node = &nodes[number];
+    let found = agreed(nodes, text, || Some(keys(node)).filter(|keys| says(&keys["reason"], text)));
+    assert_eq!(keys(node)["state"], "locked");
+    assert_eq!(node.run("status --ready").code, 1);
+    found["reason"].text().to_owned()
 }
 
-/// Approve on node `by` what node `number` asks for, once that is refused for this reason.
-fn approve(nodes: &[Node], (by, number): (usize, usize), why: &str) {
-    let reason = is_told(nodes, number, why);
+/// Approves on the first node what the second asks for, once that is refused for this reason.
+#[track_caller]
+fn approve(nodes: &[Process], why: &str) {
+    let reason = is_told(nodes, 1, why);
     let code = reason.split("approve ").nth(1).and_then(|rest| rest.split('`').next());
-    let code = code.expect("it prints its code");
-    assert!(!nodes[by].service.log().contains(code), "the code comes from the asking node alone");
-    assert_eq!(run(&nodes[by], &["cluster", "approve", "0000-0000-0000-0000-0000"]).0, 1);
-    let (exit, said) = run(&nodes[by], &["cluster", "approve", code]);
-    assert!(exit == 0 && said.ends_with(": has the keys\n"), "{said}");
-    assert_eq!(keys(&nodes[number])["state"], "open");
+    let code = code.expect("the node prints its code");
+    assert_eq!(nodes[0].logged(code), 0, "the code comes from the asking node alone");
+    nodes[0].run("cluster approve 0000-0000-0000-0000-0000").fails(1, &[]);
+    let said = kit::cluster::expect(nodes, nodes[0].run(["cluster", "approve", code]).result());
+    assert!(said.ends_with(": has the keys\n"), "{said}");
+    assert_eq!(keys(&nodes[1])["state"], "open");
 }
 
-/// SIGKILL.
-pub(crate) fn kill(node: &mut Node) {
-    node.service.signal(Signal::SIGKILL);
-    node.service.wait(30);
+/// Waits until all nodes are ready, and then until `client` gets a page.
+#[track_caller]
+fn serve(nodes: &mut [Process], client: &Client) {
+    nodes.iter_mut().for_each(Process::wait_until_ready);
+    agreed(nodes, "a page", || client.fetch_fresh(&nodes[0].onion, 80, "/").ok());
 }
 
-/// Start a node again on its disk.
-pub(crate) fn start(lab: &Lab, node: &mut Node) {
-    let dir = node.service.take_dir();
-    node.service = Service::start_closed(lab, &node.spec, dir);
+/// Returns the number of a node's files that have these bytes.
+fn files_with(node: &Process, bytes: &[u8]) -> usize {
+    crate::scene::files_with(&node.place.path(""), bytes)
 }
 
-/// Have a node listen at another port from its next start on.
-fn relocate(spec: &mut Spec) {
-    let free = support::free_address();
-    let old = spec.turbo_lines.lines().find(|line| line.starts_with("listen")).expect("a line");
-    spec.turbo_lines = spec.turbo_lines.replace(old, &format!("listen = \"{free}\""));
-}
-
-/// The files of a node that have these bytes.
-fn files_with(node: &Node, bytes: &[u8]) -> usize {
-    let has = |path: &&std::path::PathBuf| {
-        std::fs::read(path).is_ok_and(|all| all.windows(bytes.len()).any(|some| some == bytes))
-    };
-    files(state_dir(&node.service).parent().expect("it has one")).iter().filter(has).count()
-}
-
-/// Whether the writable memory of a node, as root or a dump sees it, has these bytes; `None` for a
-/// user who cannot read it.
-fn memory_has(node: &Node, bytes: &[u8]) -> Option<bool> {
-    let process = Path::new("/proc").join(node.service.pid().to_string());
+/// Returns whether the writable memory of a node, as root or a dump sees it, has these bytes;
+/// `None` for a user who cannot read it.
+fn memory_has(node: &Process, bytes: &[u8]) -> Option<bool> {
+    let process = Path::new("/proc").join(node.pid().to_string());
     let memory = std::fs::File::open(process.join("mem")).ok()?;
     let pages = std::fs::File::open(process.join("pagemap")).ok()?;
     let maps = std::fs::read_to_string(process.join("maps")).ok()?;
@@ -154,62 +120,41 @@ fn memory_has(node: &Node, bytes: &[u8]) -> Option<bool> {
 
 #[test]
 fn one_unlock_serves_through_all_restarts_and_the_key_is_on_no_disk() {
-    let (lab, client) = crate::lab();
-    let (mut nodes, _kept, secret) = cluster(lab, ["master"; 2], "");
-    nodes.iter_mut().for_each(|node| node.service.wait_until_ready());
-    let onion = nodes[0].service.onion.clone();
-    let said = nodes[0].order(&["roulette", "calm"]);
-    assert!(said.contains("draws nothing") && said.contains("the cluster has 3"), "{said}");
-    nodes[0].order(&["roulette", "off"]);
-    let follows = |node: &Node| {
-        let said = run(node, &["status"]).1;
-        said.contains("main: ready") && said.contains("published by")
-    };
-    let followers = || nodes.iter().filter(|node| follows(node)).count();
-    agreed(&nodes, "two say which node publishes", || (followers() == 2).then_some(()));
-    let fetch =
-        |nodes: &[Node]| agreed(nodes, "a page", || client.fetch_fresh(&onion, 80, "/").ok());
-    for number in 0..3 {
-        let other = (number + 1) % 3;
+    let (mut nodes, secret) = cluster(["master"; 2], "");
+    nodes.iter_mut().for_each(Process::wait_until_ready);
+    assert_has(&nodes[0].ask("cluster roulette calm"), &["draws nothing", "the cluster has 3"]);
+    nodes[0].ask("cluster roulette off");
+    agreed(&nodes, "two say which node publishes", || {
+        let all = nodes.iter().map(|node| said(node.run("status")));
+        all.filter(|it| it.contains("main: ready") && it.contains("published by")).count() == 2
+    });
+    for (number, name) in NAMES[..3].iter().enumerate() {
         // A node is ready before the others have heard of its points.
         aggregated(&nodes, 3);
-        kill(&mut nodes[number]);
-        let (status, name) =
-            (|| nodes[other].service.service_status(), support::nodes::NAMES[number]);
+        nodes[number].kill();
         let missed = format!("2 of 3 nodes answer; {name} was last heard");
-        let says =
-            |status: &Value| status["reason"].as_str().is_some_and(|it| it.contains(&missed));
-        let status = agreed(&nodes, &missed, || Some(status()).filter(says));
-        assert_eq!(status["state"], "degraded");
-        assert!(
-            status["summary"].as_str().is_some_and(|it| it.contains("/3 Instances")),
-            "{status}"
-        );
-        start(lab, &mut nodes[number]);
+        let other = &nodes[(number + 1) % 3];
+        let main = other.wait_for_main(&missed, 90, |main| says(&main["reason"], &missed));
+        assert!(main["state"] == "degraded" && says(&main["summary"], "/3 Instances"), "{main}");
+        relaunch(&mut nodes[number]);
         wait_for(&nodes, ["open"; 3]);
         let event = format!("over to node \\\"{name}\\\"");
-        let is_logged = || nodes.iter().all(|node| node.service.log().contains(&event));
-        agreed(&nodes, "an event on every node", || is_logged().then_some(()));
-        nodes[number].service.wait_until_ready();
-        fetch(&nodes);
+        all(&nodes, "an event on every node", |node| node.logged(&event) > 0);
+        serve(&mut nodes, client());
     }
-    nodes.iter_mut().for_each(kill);
-    nodes.iter_mut().for_each(|node| start(lab, node));
-    let says_so = |(code, said): (i32, String)| code == 1 && said.contains("no node has open keys");
+    relaunch_all(&mut nodes);
     agreed(&nodes, "none publishes", || {
-        says_so(run(&nodes[1], &["cluster", "status"])).then_some(())
+        let answer = nodes[1].run("cluster status");
+        answer.code == 1 && said(answer).contains("no node has open keys")
     });
     is_told(&nodes, 0, "vault unlock");
     unlock(&nodes[2]);
     wait_for(&nodes, ["open"; 3]);
-    nodes.iter_mut().for_each(|node| node.service.wait_until_ready());
     // The first has asked its HSDirs after each restart, and C tor asks each once in 15 minutes.
-    let client = lab.client("after-restarts").expect("it starts");
-    agreed(&nodes, "a page", || client.fetch_fresh(&onion, 80, "/").ok());
-    for node in &nodes {
-        assert!(
-            files_with(node, b"127.0.0.1") > 0 && memory_has(node, onion.as_bytes()) != Some(false)
-        );
+    serve(&mut nodes, &newcomer("after-restarts"));
+    for node in nodes.iter() {
+        assert!(files_with(node, b"127.0.0.1") > 0, "the search of files works");
+        assert_ne!(memory_has(node, node.onion.as_bytes()), Some(false), "that of memory works");
         for half in secret.chunks(32) {
             assert_eq!((files_with(node, half), memory_has(node, half) == Some(true)), (0, false));
         }
@@ -218,23 +163,17 @@ fn one_unlock_serves_through_all_restarts_and_the_key_is_on_no_disk() {
 
 #[test]
 fn a_lock_reaches_all_nodes_after_one_has_handed_keys_over_with_a_clock_a_month_fast() {
-    let (lab, _) = crate::lab();
-    let (mut nodes, _kept, _) = cluster(lab, ["master"; 2], "");
-    kill(&mut nodes[0]);
-    let dir = nodes[0].service.take_dir();
-    nodes[0].service = Service::start_with_clock(lab, &nodes[0].spec, dir, "+30d");
+    let (mut nodes, _) = cluster(["master"; 2], "");
+    relaunch_with(&mut nodes[0], |config| config.clock("+30d"));
     wait_for(&nodes, ["open"; 3]);
-    nodes[1..].iter_mut().for_each(kill);
-    nodes[1..].iter_mut().for_each(|node| start(lab, node));
+    relaunch_all(&mut nodes[1..]);
     wait_for(&nodes, ["open"; 3]);
 
-    nodes.iter_mut().for_each(kill);
-    nodes.iter_mut().for_each(|node| start(lab, node));
+    relaunch_all(&mut nodes);
     is_told(&nodes, 1, "vault unlock");
     unlock(&nodes[1]);
     wait_for(&nodes, ["open"; 3]);
-    let (code, said) = run(&nodes[1], &["vault", "lock", "--cluster"]);
-    assert_eq!(code, 0, "{said}");
+    nodes[1].ask("vault lock --cluster");
     wait_for(&nodes, ["locked"; 3]);
     unlock(&nodes[2]);
     wait_for(&nodes, ["open"; 3]);
@@ -242,280 +181,204 @@ fn a_lock_reaches_all_nodes_after_one_has_handed_keys_over_with_a_clock_a_month_
 
 #[test]
 fn a_running_cluster_is_sealed_node_by_node() {
-    let (lab, _) = crate::lab();
     // The second node gets credentials, and the third one the master key.
-    let (mut nodes, kept) = support::nodes::cluster(lab, 3, support::nodes::Keys::Granted);
-    let secret = std::fs::read(kept.path().join("main.key")).expect("it was made")[32..].to_vec();
+    let mut nodes = Cluster::start(lab(), 3, Keys::Granted);
+    let secret = nodes.operator.bytes("main.key").split_off(32);
 
     // A node that returns on the same day has the newest credentials already.
-    assert_eq!(nodes[1].order(&["leave"]), "this node has left its cluster\n");
-    let identity = nodes[1].order(&["identity"]);
-    let ticket = nodes[0].order(&["ticket", "--grant", "credentials", "--for", identity.trim()]);
-    nodes[1].order(&["join", ticket.trim()]);
+    assert_eq!(nodes[1].ask("cluster leave"), "this node has left its cluster");
+    nodes[1].expect(nodes[0].try_admit(&nodes[1], "--grant credentials"));
 
-    let (code, said) = vault(&nodes[0].service, Some(PASSPHRASE), &["seal"]);
-    assert!(code == 0 && said.contains("node-b") && said.contains("node-c"), "{said}");
-    let (code, said) = run(&nodes[1], &["vault", "seal"]);
-    assert!(code == 0 && said.contains("in memory only"), "{said}");
+    told(vault(&nodes[0], PASSPHRASE, "seal"), 0, &["node-b", "node-c"]);
+    told(nodes[1].run("vault seal"), 0, &["in memory only"]);
     assert_eq!(files_with(&nodes[2], &secret), 1);
-    assert_eq!(vault(&nodes[2].service, Some(PASSPHRASE), &["seal"]).0, 0);
+    vault(&nodes[2], PASSPHRASE, "seal").ok();
     agreed(&nodes, "no disk has a plain key", || {
-        let table = run(&nodes[0], &["cluster", "status"]).1;
-        (table.matches(" sealed").count() == 2 && table.contains(" none")).then_some(())
+        let table = said(nodes[0].run("cluster status"));
+        table.matches(" sealed").count() == 2 && table.contains(" none")
     });
-    assert_eq!(files_with(&nodes[1], b"rustbalance credentials\n"), 0);
-    assert_eq!(files_with(&nodes[2], &secret), 0);
+    assert_eq!([files_with(&nodes[1], CREDENTIALS), files_with(&nodes[2], &secret)], [0, 0]);
 
-    kill(&mut nodes[1]);
-    start(lab, &mut nodes[1]);
+    relaunch(&mut nodes[1]);
     wait_for(&nodes, ["open"; 3]);
-    assert_eq!(run(&nodes[2], &["vault", "lock"]).0, 0);
-    agreed(&nodes, "the lock is known", || {
-        run(&nodes[1], &["cluster", "status"]).1.contains("locked").then_some(())
-    });
-    for passphrase in [Some("wrong"), None] {
-        let (code, said) = vault(&nodes[1].service, passphrase, &["unlock"]);
-        assert!(code == 1 && said.contains("the sealed master key"), "{said}");
+    nodes[2].ask("vault lock");
+    agreed(&nodes, "the lock is known", || said(nodes[1].run("cluster status")).contains("locked"));
+    for answer in [vault(&nodes[1], "wrong", "unlock"), unlock_unattended(&nodes[1])] {
+        told(answer, 1, &["the sealed master key"]);
     }
 }
 
 #[test]
 fn an_upgrade_keeps_a_key_open_that_was_sealed_while_it_served() {
-    let (lab, client) = crate::lab();
-    let service =
-        Service::start(lab, &Spec { top_lines: "drain_s = 1".to_owned(), ..Spec::default() });
-    assert_eq!(vault(&service, Some(PASSPHRASE), &["seal"]).0, 0);
+    const ANOTHER: &str = "another passphrase of some length";
+    let service = start(&Config::new().with("drain_s = 1"));
+    vault(&service, PASSPHRASE, "seal").ok();
     // Automation may repeat the commands.
-    assert_eq!(vault(&service, Some(PASSPHRASE), &["seal"]).0, 0);
-    assert_eq!(vault(&service, Some("another passphrase of some length"), &["seal"]).0, 1);
-    assert_eq!(vault(&service, None, &["unlock"]), (0, "main: open\n".to_owned()));
-    assert_eq!(vault(&service, Some("another passphrase of some length"), &["unlock"]).0, 1);
-    let upgraded = upgrade(lab, &service);
-    let table = vault(&service, None, &["status"]).1;
-    let page = client.fetch_fresh(&service.onion, 80, "/");
-    // The new process is no child of this test.
-    let new = process(serving(&service).expect("it answers"));
-    nix::sys::signal::kill(new, Signal::SIGKILL).expect("it runs");
-    upgraded.expect("the new process serves");
-    assert!(table.contains(" open ") && table.contains(" sealed "), "{table}");
-    page.expect("the page arrives");
+    vault(&service, PASSPHRASE, "seal").ok();
+    vault(&service, ANOTHER, "seal").fails(1, &[]);
+    assert_eq!(unlock_unattended(&service).ok(), "main: open\n");
+    vault(&service, ANOTHER, "unlock").fails(1, &[]);
+    service.upgrade();
+    assert_has(&service.run("vault status").out, &[" open ", " sealed "]);
+    service.visit(1);
 }
 
-/// Restart a node as `systemctl restart` does, which returns at `READY=1`.
-fn restart_as_systemd(lab: &Lab, node: &mut Node) {
-    node.service.signal(Signal::SIGTERM);
-    node.service.wait(60);
-    let place = tempfile::tempdir().expect("a temporary directory");
-    let path = place.path().join("notify");
-    let socket = UnixDatagram::bind(&path).expect("the path is short");
-    socket.set_read_timeout(Some(Duration::from_secs(120))).expect("it is a socket");
-    let environment = [("NOTIFY_SOCKET", path.to_str().expect("it is UTF-8"))];
-    let dir = node.service.take_dir();
-    node.service = Service::launch(lab, &node.spec, dir, &environment);
-    let mut message = [0; 4096];
-    loop {
-        let length = socket.recv(&mut message);
-        let length = length.unwrap_or_else(|error| panic!("{error}\n{}", node.service.log()));
-        if String::from_utf8_lossy(&message[..length]).lines().any(|line| line == "READY=1") {
-            return;
-        }
-    }
+/// Restarts a node as `systemctl restart` does, which returns at `READY=1`.
+fn restart_as_systemd(node: &mut Process) {
+    node.stop(60);
+    let manager = Manager::new();
+    relaunch_with(node, |config| manager.manage(config));
+    manager.wait_for(node, "READY=1", 1);
+}
+
+fn has_open(node: &Process, kind: &str) -> bool {
+    let keys = keys(node);
+    keys["state"] == "open" && keys["kind"] == kind
+}
+
+fn needs_unlock(node: &Process) -> bool {
+    let status: Value = node.run("status --json").out.parse().expect("the node answers");
+    status["services"][0]["needs_unlock"] == true
 }
 
 #[test]
 fn a_rolling_restart_leaves_the_cluster_open_also_without_the_master_key() {
-    let (lab, _) = crate::lab();
-    let (mut nodes, _kept, _) = cluster(lab, ["master", "credentials"], "");
-    nodes.iter_mut().for_each(|node| node.service.wait_until_ready());
-    let onion = nodes[0].service.onion.clone();
-    let has = |node: &Node, kind: &str| {
-        let keys = keys(node);
-        keys["state"] == "open" && keys["kind"] == kind
-    };
+    let (mut nodes, _) = cluster(["master", "credentials"], "");
+    nodes.iter_mut().for_each(Process::wait_until_ready);
     for (node, kind) in nodes.iter_mut().zip(["master", "master", "credentials"]) {
-        restart_as_systemd(lab, node);
-        assert!(has(node, kind), "{}", node.service.log());
+        restart_as_systemd(node);
+        assert!(has_open(node, kind), "{}", node.log());
     }
 
-    nodes[..2].iter_mut().for_each(kill);
-    nodes[..2].iter_mut().for_each(|node| start(lab, node));
+    relaunch_all(&mut nodes[..2]);
     wait_for(&nodes, ["open"; 3]);
-    restart_as_systemd(lab, &mut nodes[2]);
-    assert!(nodes.iter().all(|node| has(node, "credentials")), "{}", nodes[2].service.log());
-    let needs_unlock = |node: &Node| {
-        let status = serde_json::from_str::<Value>(&run(node, &["status", "--json"]).1);
-        status.expect("it answers")["services"][0]["needs_unlock"] == true
-    };
-    agreed(&nodes, "all ask for an unlock", || nodes.iter().all(needs_unlock).then_some(()));
-    for node in &nodes {
-        let until = keys(node)["until"].as_str().expect("credentials end").to_owned();
-        let says = |text: &String| {
-            text.contains(&until) && support::unfolded(text).contains("vault unlock")
-        };
-        agreed(&nodes, "the status has the end", || Some(run(node, &["status"]).1).filter(says));
-        assert_eq!(files_with(node, b"rustbalance credentials\n"), 0);
-    }
-    nodes.iter_mut().for_each(|node| node.service.wait_until_ready());
+    restart_as_systemd(&mut nodes[2]);
+    assert!(nodes.iter().all(|node| has_open(node, "credentials")), "{}", nodes[2].log());
+    all(&nodes, "all ask for an unlock", needs_unlock);
+    all(&nodes, "the status has the end", |node| {
+        let text = said(node.run("status"));
+        text.contains(keys(node)["until"].text())
+            && support::unfolded(&text).contains("vault unlock")
+    });
+    assert!(nodes.iter().all(|node| files_with(node, CREDENTIALS) == 0));
     publisher_of(&nodes, 9);
-    let client = lab.client("on-credentials").expect("it starts");
-    agreed(&nodes, "a page", || client.fetch_fresh(&onion, 80, "/").ok());
+    serve(&mut nodes, client());
 
     unlock(&nodes[0]);
-    let is_renewable = || has(&nodes[1], "master") && !nodes.iter().any(needs_unlock);
-    agreed(&nodes, "the master key is open again", || is_renewable().then_some(()));
+    let is_renewable = || has_open(&nodes[1], "master") && !nodes.iter().any(needs_unlock);
+    agreed(&nodes, "the master key is open again", is_renewable);
 }
 
 /// A copy of the second node's state directory runs at another address, beside that node. It adds a
 /// client and locks the cluster, and no node follows.
-fn a_copy_changes_nothing(lab: &Lab, nodes: &[Node]) {
-    let dir = tempfile::tempdir().expect("a temporary directory");
-    let state = dir.path().join("state");
-    std::fs::DirBuilder::new().mode(0o700).create(&state).expect("the directory is writable");
-    let original = std::fs::read_dir(state_dir(&nodes[1].service)).expect("the node has one");
+fn a_copy_changes_nothing(nodes: &[Process]) {
+    let place = Place::new();
+    place.directory("state");
+    let original = nodes[1].state("").read_dir().expect("the node has a state directory");
     for entry in original.flatten().filter(|entry| entry.path().is_file()) {
         // Temporary files come and go in a running node's directory.
-        let _ = std::fs::copy(entry.path(), state.join(entry.file_name()));
+        let _ = std::fs::copy(entry.path(), place.path("state").join(entry.file_name()));
     }
-    let mut spec = nodes[1].spec.clone();
-    relocate(&mut spec);
-    let copy = Node { service: Service::start_closed(lab, &spec, dir), spec };
-    let is_refused = || copy.service.log().contains("this is a copy").then_some(());
-    agreed(std::slice::from_ref(&copy), "the copy is refused", is_refused);
+    let copy = nodes[1].config.clone().set("cluster.listen", free_address()).launch(lab(), &place);
+    copy.wait_for_log("this is a copy", 90);
     assert_eq!(keys(&copy)["state"], "locked");
-    let (code, said) = run(&copy, &["client", "add", "mallory"]);
-    assert_eq!(code, 0, "{said}");
-    let (code, said) = run(&copy, &["vault", "lock", "--cluster"]);
-    assert!(code == 1 && said.contains("node-a: NOT REACHED"), "{said}");
+    copy.ask("client add mallory");
+    told(copy.run("vault lock --cluster"), 1, &["node-a: NOT REACHED"]);
 
     // The copy learns of this client only by calls that carry its own client and its lock.
-    assert_eq!(run(&nodes[1], &["client", "add", "alice"]).0, 0);
-    let clients = |node: &Node| run(node, &["client", "list"]).1;
-    let all_know = || nodes.iter().chain([&copy]).all(|node| clients(node).contains("alice"));
-    agreed(nodes, "the member's client is known", || all_know().then_some(()));
+    nodes[1].ask("client add alice");
+    let knows = |node: &Process, name| node.run("client list").out.contains(name);
+    let all_know = || nodes.iter().chain([&copy]).all(|node| knows(node, "alice"));
+    agreed(nodes, "the member's client is known", all_know);
     for node in nodes {
-        assert!(!clients(node).contains("mallory"), "{}", node.service.log());
-        assert_eq!(keys(node)["state"], "open", "{}", node.service.log());
+        assert!(!knows(node, "mallory") && keys(node)["state"] == "open", "{}", node.report());
     }
 }
 
 #[test]
 fn a_stolen_disk_an_evicted_node_and_one_with_credentials_get_no_master_key() {
-    let (lab, _) = crate::lab();
-    let (mut nodes, kept, _) = cluster(lab, ["master", "credentials"], PRIVATE);
-    a_copy_changes_nothing(lab, &nodes);
-    assert_eq!(files_with(&nodes[2], b"rustbalance credentials\n"), 0);
-    kill(&mut nodes[2]);
-    start(lab, &mut nodes[2]);
+    let (mut nodes, _) = cluster(["master", "credentials"], PRIVATE);
+    a_copy_changes_nothing(&nodes);
+    assert_eq!(files_with(&nodes[2], CREDENTIALS), 0);
+    relaunch(&mut nodes[2]);
     wait_for(&nodes, ["open"; 3]);
     assert_eq!(keys(&nodes[2])["kind"], "credentials");
 
     // With a copy of the sealed file, it asks for the master key.
-    kill(&mut nodes[2]);
-    let copy = state_dir(&nodes[2].service).join("main.key");
-    std::fs::copy(kept.path().join("sealed"), &copy).expect("there is room");
-    start(lab, &mut nodes[2]);
+    nodes[2].kill();
+    nodes[2].place.write_private("state/main.key", nodes.operator.bytes("sealed.key"));
+    relaunch(&mut nodes[2]);
     is_told(&nodes, 2, "the node has no grant");
-    assert!(
-        run(&nodes[2], &["vault", "wipe", "--yes", "--cluster"]).1.contains("only a node with")
-    );
+    assert_has(&said(nodes[2].run("vault wipe --yes --cluster")), &["only a node with"]);
 
-    kill(&mut nodes[1]);
-    relocate(&mut nodes[1].spec);
-    start(lab, &mut nodes[1]);
-    approve(&nodes, (0, 1), "the node has a new address");
+    change(&mut nodes[1], format!("cluster.listen = '{}'", free_address()));
+    relaunch(&mut nodes[1]);
+    approve(&nodes, "the node has a new address");
 
     // An open node that has not heard all others, and then one that is strict.
-    nodes.iter_mut().for_each(kill);
-    nodes[..2].iter_mut().for_each(|node| start(lab, node));
+    nodes[2].kill();
+    relaunch_all(&mut nodes[..2]);
     wait_for(&nodes, ["locked"; 2]);
     unlock(&nodes[0]);
-    approve(&nodes, (0, 1), "has not heard all other nodes");
-    nodes[2].spec.turbo_lines.push_str("\nrejoin = \"approve\"");
-    start(lab, &mut nodes[2]);
+    approve(&nodes, "has not heard all other nodes");
+    change(&mut nodes[2], "vault.rejoin = 'approve'");
+    relaunch(&mut nodes[2]);
     is_told(&nodes, 2, "the node has no grant");
-    kill(&mut nodes[1]);
-    start(lab, &mut nodes[1]);
-    approve(&nodes, (0, 1), "rejoin = \"approve\"");
+    relaunch(&mut nodes[1]);
+    approve(&nodes, "rejoin = \"approve\"");
 
     // Any member can let an evicted machine in again.
-    let members = |node: &Node| node.cluster().and_then(|it| Some(it["members"].as_array()?.len()));
-    agreed(&nodes, "all are in", || nodes.iter().all(|one| members(one) == Some(3)).then_some(()));
-    kill(&mut nodes[1]);
-    agreed(&nodes, "evicted", || {
-        (run(&nodes[0], &["cluster", "evict", "node-b"]).0 == 0).then_some(())
-    });
-    start(lab, &mut nodes[1]);
-    agreed(&nodes, "it is out", || nodes[1].cluster().filter(|it| it["role"] == "outside"));
-    let identity = nodes[1].order(&["identity"]);
-    agreed(&nodes, "it is let in", || {
-        let ticket = nodes[2].order(&["ticket", "--for", identity.trim()]);
-        (run(&nodes[1], &["cluster", "join", ticket.trim()]).0 == 0).then_some(())
-    });
+    all(&nodes, "all are in", |node| node.cluster()["members"].as_array().map(Vec::len) == Some(3));
+    nodes[1].kill();
+    agreed(&nodes, "evicted", || nodes[0].run("cluster evict node-b").code == 0);
+    relaunch(&mut nodes[1]);
+    agreed(&nodes, "it is out", || nodes[1].cluster()["role"] == "outside");
+    agreed(&nodes, "it is let in", || nodes[2].try_admit(&nodes[1], "").ok());
     is_told(&nodes, 1, "the node was evicted");
 }
 
 #[test]
 fn a_lock_and_a_wipe_reach_a_node_that_was_away() {
-    let (lab, _) = crate::lab();
-    let (mut nodes, kept, _) = cluster(lab, ["master"; 2], "");
-    assert_eq!(run(&nodes[1], &["vault", "lock"]), (0, "main: locked\n".to_owned()));
-    kill(&mut nodes[1]);
-    start(lab, &mut nodes[1]);
+    let (mut nodes, _) = cluster(["master"; 2], "");
+    assert_eq!(nodes[1].ask("vault lock"), "main: locked");
+    relaunch(&mut nodes[1]);
     // Meanwhile another node asks, and is served.
-    kill(&mut nodes[2]);
-    start(lab, &mut nodes[2]);
+    relaunch(&mut nodes[2]);
     wait_for(&nodes, ["open", "locked", "open"]);
     is_told(&nodes, 1, "a command has locked the keys");
-    assert_eq!(run(&nodes[0], &["vault", "unlock"]).0, 0);
+    unlock_unattended(&nodes[0]).ok();
     wait_for(&nodes, ["open"; 3]);
 
-    nodes[2].service.signal(Signal::SIGSTOP);
-    let (code, said) = run(&nodes[0], &["vault", "lock", "--cluster"]);
-    nodes[2].service.signal(Signal::SIGCONT);
-    assert!(
-        code == 1 && said.contains("node-a: locked") && said.contains("node-c: NOT REACHED"),
-        "{said}"
-    );
+    nodes[2].signal(Signal::SIGSTOP);
+    let locked = nodes[0].run("vault lock --cluster");
+    nodes[2].signal(Signal::SIGCONT);
+    told(locked, 1, &["node-a: locked", "node-c: NOT REACHED"]);
     wait_for(&nodes, ["locked"; 3]);
     unlock(&nodes[1]);
     wait_for(&nodes, ["open"; 3]);
 
-    kill(&mut nodes[2]);
-    let (code, said) = run(&nodes[1], &["vault", "wipe", "--yes", "--cluster"]);
-    assert!(
-        code == 1 && said.contains("node-b: wiped") && said.contains("node-c: NOT REACHED"),
-        "{said}"
-    );
-    start(lab, &mut nodes[2]);
-    let sealed = |node: &Node| state_dir(&node.service).join("main.key");
-    let all = [kept.path().join("sealed"), sealed(&nodes[1]), sealed(&nodes[2])];
-    agreed(&nodes, "no file is left", || all.iter().all(|file| !file.exists()).then_some(()));
+    nodes[2].kill();
+    told(nodes[1].run("vault wipe --yes --cluster"), 1, &["node-b: wiped", "node-c: NOT REACHED"]);
+    relaunch(&mut nodes[2]);
+    all(&nodes[1..], "no node has a sealed file", |node| !node.state("main.key").exists());
+    agreed(&nodes, "nor has the operator", || !nodes.operator.has("sealed.key"));
     wait_for(&nodes, ["locked"; 3]);
 }
 
 #[test]
 fn a_node_says_which_address_is_taken_and_which_port_has_no_backend() {
-    let (lab, _) = crate::lab();
-    let dead = support::free_address();
-    let kept = tempfile::tempdir().expect("a temporary directory");
-    let key = kept.path().join("main.key").display().to_string();
-    let made = Command::new(support::binary()).args(["key", "new", &key]).output();
-    assert!(made.expect("the binary was built").status.success());
-    let taken = std::sync::Mutex::new(None);
-    let more = |address| {
-        *taken.lock().expect("no panic") = Some(TcpListener::bind(address).expect("it is free"));
-        Spec::default()
-    };
-    let nodes = [Node::start(lab, 0, &key, &[dead.to_string()], &more)];
-    let other = taken.into_inner().expect("no panic").expect("it was bound");
-    let address = format!("other nodes at {}", other.local_addr().expect("it is bound"));
-    agreed(&nodes, "it says so", || nodes[0].cluster().filter(|it| it["trouble"].is_string()));
-    let (code, said) = run(&nodes[0], &["cluster", "init"]);
-    assert!(code == 1 && said.contains(&address), "{said}");
-    assert!(run(&nodes[0], &["status"]).1.contains(&address));
-    assert!(nodes[0].service.log().contains(&address));
+    let (place, listen) = (Place::new(), free_address());
+    place.new_key("main.key");
+    let other = TcpListener::bind(listen).expect("the port is free");
+    let config = Config::new().backends([free_address()]).port(QUICK_CHECKS);
+    let node = config.node(0, "main.key", listen).launch(lab(), &place);
+    let address = format!("other nodes at {listen}");
+    node.wait_until("the node says so", 90, || node.cluster()["trouble"].is_string());
+    told(node.run("cluster init"), 1, &[&address]);
+    assert_has(&said(node.run("status")), &[&address]);
+    assert_has(&node.log(), &[&address]);
     drop(other);
-    agreed(&nodes, "it listens", || (run(&nodes[0], &["cluster", "init"]).0 == 0).then_some(()));
-    let says = || run(&nodes[0], &["status"]).1.contains("down (no backend is up for port 80)");
-    agreed(&nodes, "it is down", || says().then_some(()));
+    node.wait_until("the node listens", 90, || node.run("cluster init").code == 0);
+    let is_down = || said(node.run("status")).contains("down (no backend is up for port 80)");
+    node.wait_until("the service is down", 90, is_down);
 }

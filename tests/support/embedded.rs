@@ -5,9 +5,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use base64::Engine as _;
+use data_encoding::BASE32;
 use digest::Digest as _;
 use kit::{Answer, Place, Program, wait_until};
-use tor_llcrypto::d::Sha512;
+use tor_llcrypto::d::{Sha3_256, Sha512};
+use tor_llcrypto::pk::ed25519::Keypair;
 
 use crate::spellings::spellings;
 
@@ -24,6 +26,13 @@ impl KeptKey {
         KeptKey { pem: made.ok().trim_end().to_owned() }
     }
 
+    /// Returns the key's address, with `.onion` (rend-spec-v3, section 6).
+    pub fn onion(&self) -> String {
+        let public = Keypair::from_bytes(&self.seed()).verifying_key().to_bytes();
+        let checksum = Sha3_256::digest([&b".onion checksum"[..], &public, &[3]].concat());
+        BASE32.encode(&[&public[..], &checksum[..2], &[3]].concat()).to_lowercase() + ".onion"
+    }
+
     /// Returns the files at or below `path` that have this key in any spelling, or any credentials.
     pub fn copies_in(&self, path: &Path) -> Vec<PathBuf> {
         if let Ok(entries) = std::fs::read_dir(path) {
@@ -31,16 +40,21 @@ impl KeptKey {
         }
         // A socket cannot be read, and a temporary file may be gone.
         let Ok(contents) = std::fs::read(path) else { return Vec::new() };
-        let body = self.pem.lines().nth(1).expect("PEM has three lines");
-        let der = base64::engine::general_purpose::STANDARD.decode(body).expect("PEM has Base64");
+        let seed = self.seed();
         // The scalar and the nonce's prefix (RFC 8032, section 5.1.5).
-        let mut expanded = Sha512::digest(&der[16..]);
+        let mut expanded = Sha512::digest(seed);
         (expanded[0], expanded[31]) = (expanded[0] & 0xf8, expanded[31] & 0x7f | 0x40);
-        let parts = [&der[16..], &expanded[..32], &expanded[32..]];
+        let parts = [&seed[..], &expanded[..32], &expanded[32..]];
         let mut spelled = parts.into_iter().flat_map(spellings);
         let is_copy = spelled.any(|part| memchr::memmem::find(&contents, &part).is_some())
             || contents.starts_with(b"rustbalance credentials\n");
         if is_copy { vec![path.to_owned()] } else { Vec::new() }
+    }
+
+    fn seed(&self) -> [u8; 32] {
+        let body = self.pem.lines().nth(1).expect("PEM has three lines");
+        let der = base64::engine::general_purpose::STANDARD.decode(body).expect("PEM has Base64");
+        der[16..].try_into().expect("the seed ends the key")
     }
 }
 

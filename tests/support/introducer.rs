@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use kit::{Client, Lab, Place, Program, Visitors, eventually};
+use kit::{Client, Lab, Place, Program, Visitors, eventually, wait_until};
 
 /// Between two fetches of the descriptor. The lab's clients ask an HSDir once in 5 s.
 const FETCH_INTERVAL: Duration = Duration::from_secs(3);
@@ -59,6 +59,29 @@ impl Introducer {
         let place = Place::new();
         place.write("points", points);
         Introducer::begin(place, lab, client, onion, Meeting::Nonsense, pace)
+    }
+
+    /// Sends nonsense at 20 introductions a second, and returns when that has begun. The circuits
+    /// for the first ten seconds are built ahead, so a slow machine reaches that rate too.
+    pub fn stocked(lab: &Lab, client: &Client, onion: &str) -> Self {
+        let (place, pace) = (Place::new(), Duration::from_millis(300));
+        place.write("stock", "200");
+        let introducer = Introducer::begin(place, lab, client, onion, Meeting::Nonsense, pace);
+        introducer.wait_until_sent(1);
+        introducer
+    }
+
+    /// Waits until so many introductions were sent, for as long as their number grows.
+    #[track_caller]
+    pub fn wait_until_sent(&self, count: usize) {
+        let mut sent = 0;
+        while sent < count {
+            kit::pause(Duration::from_millis(250));
+            match wait_until("an introduction", 240, || Some(self.sent()).filter(|it| *it > sent)) {
+                Ok(now) => sent = now,
+                Err(error) => panic!("{error}, after {sent}: {}", self.failure()),
+            }
+        }
     }
 
     /// Returns the number of introductions so far.

@@ -32,9 +32,14 @@ impl LoggedClient {
         LoggedClient { client: lab.client_with(name, &torrc).expect("a client starts"), place }
     }
 
+    /// Returns its log so far.
+    pub fn log(&self) -> String {
+        self.place.read("client.log")
+    }
+
     /// Returns how often its log has this text.
     pub fn count(&self, text: &str) -> usize {
-        self.place.read("client.log").matches(text).count()
+        self.log().matches(text).count()
     }
 }
 

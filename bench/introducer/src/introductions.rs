@@ -23,7 +23,7 @@ use tor_cell::relaycell::hs::pow::ProofOfWork;
 use tor_cell::relaycell::hs::pow::v1::ProofOfWorkV1;
 use tor_cell::relaycell::msg::{AnyRelayMsg, Body as _, EstablishRendezvous, Introduce1};
 use tor_checkable::Timebound as _;
-use tor_circmgr::ClientOnionServiceDataTunnel;
+use tor_circmgr::{ClientOnionServiceDataTunnel, ClientOnionServiceIntroTunnel};
 use tor_hscrypto::pk::{HsBlindId, HsId, HsIdKey};
 use tor_hscrypto::pow::v1::{Instance, SolverInput};
 use tor_hscrypto::{RendCookie, Subcredential};
@@ -94,6 +94,8 @@ struct Tools {
     replayed: Option<ProofOfWork>,
     /// The message of [`Meeting::Repeated`].
     repeated: OnceLock<Introduce1>,
+    /// Circuits to the first point that were built ahead, for [`Meeting::Nonsense`].
+    stock: Mutex<Vec<ClientOnionServiceIntroTunnel>>,
 }
 
 /// Sends introductions for as long as the process runs.
@@ -124,8 +126,12 @@ pub(crate) async fn run(plan: IntroductionPlan) {
         Instance::new(blinded, params.seed().clone().dangerously_assume_timely())
     });
     let replayed = puzzle.clone().filter(|_| matches!(meeting, Meeting::Replayed(_))).map(solve);
-    let repeated = OnceLock::new();
-    let tools = Tools { pool, points, subcredential, meeting, puzzle, replayed, repeated };
+    let (repeated, stock) = Default::default();
+    let tools = Tools { pool, points, subcredential, meeting, puzzle, replayed, repeated, stock };
+    if let (Meeting::Nonsense, Ok(count)) = (meeting, file("stock")) {
+        let count = count.trim().parse().expect("the stock is a number");
+        futures::future::join_all((0..AT_ONCE).map(|_| build_stock(&tools, count))).await;
+    }
     let worker = async |number: usize| {
         // Introductions that arrive together would share a wake-up of the service.
         runtime::sleep(pace.mul_f64(number as f64 / AT_ONCE as f64)).await;
@@ -157,6 +163,37 @@ pub(crate) async fn run(plan: IntroductionPlan) {
         }
     };
     futures::future::join(futures::future::join_all((0..AT_ONCE).map(worker)), following).await;
+}
+
+/// Builds circuits to the first point until there are so many.
+async fn build_stock(tools: &Tools, count: usize) {
+    let point = tools.points.lock().expect("no panic")[0].clone();
+    while tools.stock.lock().expect("no panic").len() < count {
+        match runtime::timeout(PATIENCE, circuit_to(tools, &point)).await {
+            Ok(Ok(tunnel)) => tools.stock.lock().expect("no panic").push(tunnel),
+            Ok(Err(error)) => {
+                *FAILURE.lock().expect("no panic") = error;
+                runtime::sleep(READ_INTERVAL).await;
+            }
+            Err(_) => {}
+        }
+    }
+}
+
+/// Builds a circuit to an introduction point.
+async fn circuit_to(
+    tools: &Tools,
+    point: &IntroPointDesc,
+) -> Result<ClientOnionServiceIntroTunnel, String> {
+    let netdir = tools.pool.directory().netdir(Timeliness::Timely).map_err(|e| text(&e))?;
+    let target = netdir
+        .circ_target_from_verbatim_linkspecs(point.link_specifiers(), point.ipt_ntor_key())
+        .map_err(|e| text(&e))?;
+    tools.pool.circuits().get_or_launch_client_intro(&netdir, target).await.map_err(|e| text(&e))
+}
+
+fn text(error: &dyn std::fmt::Debug) -> String {
+    format!("{error:?}")
 }
 
 /// The points of a service, its blinded key and subcredential, from the descriptor of a period.
@@ -211,7 +248,6 @@ impl MsgHandler for Arrivals {
 
 /// One introduction; the circuit to its rendezvous point, if it has one.
 async fn introduce(tools: &Tools) -> Result<Option<ClientOnionServiceDataTunnel>, String> {
-    let text = |error: &dyn std::fmt::Debug| format!("{error:?}");
     let netdir = tools.pool.directory().netdir(Timeliness::Timely).map_err(|e| text(&e))?;
     let cookie: RendCookie = rand::random();
     let (circuit, specs, key) = match tools.meeting {
@@ -245,11 +281,11 @@ async fn introduce(tools: &Tools) -> Result<Option<ClientOnionServiceDataTunnel>
     let point =
         if makes_sense && !repeats { points.choose(&mut rand::rng()) } else { points.first() };
     let point = point.expect("there is one");
-    let target = netdir
-        .circ_target_from_verbatim_linkspecs(point.link_specifiers(), point.ipt_ntor_key())
-        .map_err(|e| text(&e))?;
-    let launched = tools.pool.circuits().get_or_launch_client_intro(&netdir, target).await;
-    let tunnel = launched.map_err(|e| text(&e))?;
+    let stocked = tools.stock.lock().expect("no panic").pop();
+    let tunnel = match stocked {
+        Some(tunnel) => tunnel,
+        None => circuit_to(tools, point).await?,
+    };
     // Without the service's own value nothing of it can be read.
     let subcredential =
         if makes_sense { tools.subcredential } else { Subcredential::from([0; 32]) };

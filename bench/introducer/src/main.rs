@@ -4,7 +4,11 @@
 //! `DIR` has the lab's tables in `arti.toml`, and the service's `descriptor`, which the caller may
 //! replace. The lines of a file `points` there name other points than the descriptor's. Six
 //! introductions begin every `MS` milliseconds. For each line of its standard input the program
-//! prints how many it has sent, and the last failure to its standard error. It ends with that input.
+//! prints how many it has sent, and the last failure to its standard error. It ends with that
+//! input.
+//!
+//! Each introduction needs a circuit, so a slow machine sends fewer. With a number in the file
+//! `stock`, the circuits of so many invalid introductions are built before the first one is sent.
 //!
 //! The introductions are unpaid, and name a rendezvous point that never answers. `KIND` chooses
 //! another [`Meeting`]: `--silent`, `--replayed`, `--paying`, `--repeated`, `--invalid`, or the
