@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use kit::{
-    Config, Json as _, Lab, Place, Process, Signal, Value, assert_has, assert_lacks, echo, echoes,
-    has_ended, reaches, send_signal,
+    Answer, Config, Json as _, Lab, Place, Process, Signal, Value, assert_has, assert_lacks, echo,
+    echoes, has_ended, reaches, send_signal,
 };
 use rustbalance_lab::measure::links;
 use rustbalance_lab::{Far, Latency};
@@ -121,7 +121,10 @@ fn an_upgrade_after_which_no_guard_could_be_reached_fails() {
     // The open links go on, but they do not pass, and no other link opens.
     far.refuse_ipv4();
     process.configure(&config.with(OTHER_LINKS));
-    process.run("upgrade").fails(1, &["no link to a guard", "refused"]);
+    // The new process reports to the command only within its network namespace.
+    let mut upgrade = lab.command(kit::binary());
+    Answer::of(upgrade.args(["upgrade", "--socket"]).arg(process.socket()))
+        .fails(1, &["no link to a guard", "refused"]);
     let status = process.status();
     assert!(has_guard(&status) && status["pid"] == process.pid(), "{}", process.report());
 }

@@ -11,8 +11,9 @@ use std::time::Duration;
 
 use anyhow::Result;
 use kit::{
-    Client, Config, Json as _, Lab, LabOptions, Place, Process, Program, Request, Signal, Tally,
-    Value, Visitors, clock, echo, eventually, fresh_user, has_ended, reaches, send_signal,
+    Answer, Client, Config, Json as _, Lab, LabOptions, Place, Process, Program, Request, Signal,
+    Tally, Value, Visitors, assert_has, clock, echo, eventually, fresh_user, has_ended, reaches,
+    send_signal,
 };
 use rustbalance_lab::client::{Stream, random_file};
 use rustbalance_lab::{Far, Latency, Nginx, OnionService, OnionServiceSpec};
@@ -175,7 +176,7 @@ impl Steps for Process {
 
     fn stored_points(&self) -> BTreeSet<PathBuf> {
         let files = files(&self.state("points")).into_iter();
-        files.filter(|path| !path.ends_with("synced")).collect()
+        files.filter(|path| !path.ends_with("synced") && !path.ends_with("CACHEDIR.TAG")).collect()
     }
 
     #[track_caller]
@@ -333,6 +334,18 @@ pub(crate) fn has_published(service: &Value, points: u64) -> bool {
 /// Returns whether a value is a string with `text` in it.
 pub(crate) fn says(value: &Value, text: &str) -> bool {
     value.as_str().is_some_and(|all| all.contains(text))
+}
+
+/// Returns both outputs of a command.
+pub(crate) fn said(answer: Answer) -> String {
+    answer.out + &answer.err
+}
+
+/// Asserts the exit code, and that one output or the other has each of these words.
+#[track_caller]
+pub(crate) fn told(answer: Answer, code: i32, words: &[&str]) {
+    assert_eq!(answer.code, code, "{answer:?}");
+    assert_has(&said(answer), words);
 }
 
 /// Returns the contents of a JSON file.

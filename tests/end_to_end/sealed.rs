@@ -4,8 +4,8 @@
 use std::process::{Command, Stdio};
 
 use kit::{
-    Answer, Config, Place, Process, Program, Signal, Visitors, assert_has, assert_lacks, echo,
-    echoes, fresh_user, reaches,
+    Answer, Config, Place, Process, Program, Signal, Visitors, assert_lacks, echo, echoes,
+    fresh_user, reaches,
 };
 use support::descriptors::{RENEWAL, wait_for_renewal};
 use support::introducer::{Introducer, Meeting};
@@ -15,7 +15,7 @@ use crate::points::keeps_its_descriptor;
 use crate::pow;
 use crate::scene::{
     PRIVATE, Steps as _, assert_all_served, client, client_within, echoing, lab, newcomer, start,
-    start_in,
+    start_in, told,
 };
 
 /// Opens the keys of these tests.
@@ -152,8 +152,8 @@ fn a_start_without_the_passphrase_publishes_what_was_stored_or_waits() {
     service.stop(30);
     let mut service = config("wait", 20).launch(lab(), &place).answering();
     wait_for_keys(&service, "locked");
-    unlock_unattended(&service).fails(1, &["--passphrase-fd"]);
-    vault(&service, "wrong", "unlock").fails(1, &["passphrase is wrong"]);
+    told(unlock_unattended(&service), 1, &["--passphrase-fd"]);
+    told(vault(&service, "wrong", "unlock"), 1, &["passphrase is wrong"]);
     assert_keys(&service, "locked");
     unlock(&service);
     service.wait_until_ready();
@@ -161,9 +161,7 @@ fn a_start_without_the_passphrase_publishes_what_was_stored_or_waits() {
 
     // Nothing is left of the key, in memory or on the disk.
     assert!(!service.stored_points().is_empty());
-    let wiped = service.run("vault wipe --yes");
-    assert_eq!(wiped.code, 0, "{wiped:?}");
-    assert_has(&(wiped.out + &wiped.err), &["removed", "SSDs, and file systems"]);
+    told(service.run("vault wipe --yes"), 0, &["removed", "SSDs, and file systems"]);
     wait_for_keys(&service, "locked");
     assert!(!place.has("sealed.key") && !place.has(STORED) && service.stored_points().is_empty());
     assert_lacks(&service.log(), &[PASSPHRASE]);

@@ -2,7 +2,7 @@
 
 use kit::{Json as _, Value, assert_has, reaches};
 
-use crate::scene::{Steps as _, client, echoing, lab, start, start_in};
+use crate::scene::{Steps as _, client, echoing, lab, start, start_in, told};
 
 /// Returns the circuits that the data cores have begun through guards.
 fn through_guards(status: &Value) -> u64 {
@@ -21,9 +21,7 @@ fn clients_are_served_without_a_guard_once_the_address_is_confirmed() {
     service.wait_for_log("[single_onion] cannot change", 30);
     service.stop(90);
     for command in ["check", "run"] {
-        let refused = place.run(command);
-        assert_eq!(refused.code, 78, "{refused:?}");
-        assert_has(&(refused.out + &refused.err), &["was served anonymously"]);
+        told(place.run(command), 78, &["was served anonymously"]);
     }
 
     let confirmed = single.with(format!("single_onion.confirmed = ['{}']", service.onion));

@@ -10,7 +10,7 @@ use command_fds::{CommandFdExt as _, FdMapping};
 use kit::{Config, Json as _, Place, Process, Signal, assert_has, echoes, send_signal};
 use rustbalance_types::sync::Mutex;
 
-use crate::scene::{Steps as _, echoing, lab, start};
+use crate::scene::{Steps as _, echoing, lab, said, start};
 
 const ALIVE: &str = "WATCHDOG=1";
 
@@ -107,7 +107,7 @@ fn the_upgrade_command_returns_when_systemd_has_a_new_main_process() {
     let (new, version) = (service.serving().expect("a process answers"), env!("CARGO_PKG_VERSION"));
     service.adopt(new);
     assert_eq!(upgraded.code, 0, "{upgraded:?}\n{}", service.log());
-    let text = upgraded.out + &upgraded.err;
+    let text = said(upgraded);
     assert_has(&text, &[&format!("{new} has taken over")]);
     assert_has(&text, &[&format!("version {version}, starts the new program")]);
     assert_has(&text, &[&format!("new process: version {version} from /")]);

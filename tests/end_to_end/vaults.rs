@@ -5,12 +5,10 @@ use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
 use kit::cluster::{Cluster, Keys, NAMES, QUICK_CHECKS, aggregated, agreed, all, publisher_of};
-use kit::{
-    Answer, Client, Config, Json as _, Place, Process, Signal, Value, assert_has, free_address,
-};
+use kit::{Client, Config, Json as _, Place, Process, Signal, Value, assert_has, free_address};
 
 use crate::nodes::{change, launch, relaunch, relaunch_all, relaunch_with};
-use crate::scene::{PRIVATE, Steps as _, client, lab, newcomer, says, start};
+use crate::scene::{PRIVATE, Steps as _, client, lab, newcomer, said, says, start, told};
 use crate::sealed::{PASSPHRASE, sealed_key, unlock, unlock_unattended, vault};
 use crate::systemd::Manager;
 
@@ -34,18 +32,6 @@ fn cluster(grants: [&str; 2], lines: &str) -> (Cluster, Vec<u8>) {
     }
     wait_for(&nodes, ["open"; 3]);
     (Cluster { nodes: nodes.into(), operator }, secret)
-}
-
-/// Returns both outputs of a command.
-fn said(answer: Answer) -> String {
-    answer.out + &answer.err
-}
-
-/// Asserts the exit code, and that one output or the other has each of these words.
-#[track_caller]
-fn told(answer: Answer, code: i32, words: &[&str]) {
-    assert_eq!(answer.code, code, "{answer:?}");
-    assert_has(&said(answer), words);
 }
 
 /// Returns the status of a node's keys.
