@@ -48,7 +48,7 @@ fn a_running_service_is_sealed_once_its_disk_allows_and_starts_locked() {
 #[test]
 fn a_file_of_tor_and_a_link_are_not_sealed() {
     let script = "cd state; \"$0\" key new hs_ed25519_secret_key; ln -s hs_ed25519_secret_key link
-        cp link ../plain";
+        cp link ~/plain";
     for (name, reason) in [("hs_ed25519_secret_key", "tor's own file"), ("link", "is a link")] {
         let server =
             Server::start_after(hello().set("service.key", format!("state/{name}")), script);
