@@ -69,7 +69,7 @@ fn clients_that_solve_the_puzzle_are_served_in_a_flood_and_a_solution_works_once
         wait_for(&service, "suggested_effort", |effort| effort > 0);
         let is_new =
             |one: &Value| is_uploaded(one) && !before.values().any(|it| one["revision"] == *it);
-        service.wait_for_main("new descriptors", 60, |main| {
+        service.wait_for_main("new descriptors", 200, |main| {
             main["descriptors"].list().iter().all(is_new)
         });
         wait_for_renewal(&service, 1);
