@@ -328,7 +328,7 @@ fn services_have_names_and_keys_of_their_own() {
     assert!(names.contains("the name \"main\""), "{names}");
     let same =
         two("name = \"a\"\nkey = \"a.key\"", "name = \"b\"\nkey = \"/etc/rustbalance/a.key\"");
-    assert!(problem(&same, 9, "service[1].key").contains("of line 3 has this key too"));
+    assert!(problem(&same, 9, "service[1].key").contains("service[0] has this key too"));
 }
 
 #[test]
