@@ -82,7 +82,7 @@ fn parse(text: &str) -> Result<Bounds> {
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
-    use std::path::{Path, PathBuf};
+    use std::path::PathBuf;
 
     use super::{Bound, Bounds, parse};
     use crate::bounds::{FILE, measured, suite_of};
