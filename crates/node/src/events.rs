@@ -37,7 +37,7 @@ use crate::limits::{EVENTS_POLL_MS, EVENTS_WAITING_MAX};
 pub struct Events(Pin<Box<dyn Stream<Item = Event> + Send + Sync>>);
 
 /// The place of one reader in the events.
-struct EventCursor {
+struct EventReader {
     source: Arc<EventSource>,
     /// The rest of the state at the time when `changes` began.
     present: VecDeque<Event>,
@@ -78,7 +78,7 @@ impl Stream for Events {
     }
 }
 
-impl EventCursor {
+impl EventReader {
     async fn next(&mut self) -> Option<Event> {
         if let Some(event) = self.present.pop_front() {
             return Some(event);
@@ -87,7 +87,7 @@ impl EventCursor {
             Ok(event) => Some(event),
             Err(RecvError::Lagged(overwritten)) => {
                 let missed = overwritten + self.changes.len() as u64;
-                *self = self.source.cursor();
+                *self = self.source.reader();
                 Some(Event::Lagged { missed })
             }
             Err(RecvError::Closed) => None,
@@ -103,11 +103,11 @@ impl fmt::Debug for Events {
 
 impl EventSource {
     pub(crate) fn subscribe(self: &Arc<Self>) -> Events {
-        let next = |mut cursor: EventCursor| async move { Some((cursor.next().await?, cursor)) };
-        Events(Box::pin(stream::unfold(self.cursor(), next).fuse()))
+        let next = |mut reader: EventReader| async move { Some((reader.next().await?, reader)) };
+        Events(Box::pin(stream::unfold(self.reader(), next).fuse()))
     }
 
-    fn cursor(self: &Arc<Self>) -> EventCursor {
+    fn reader(self: &Arc<Self>) -> EventReader {
         let mut channel = self.channel.lock();
         let mut present = VecDeque::new();
         let changes = match &*channel {
@@ -123,7 +123,7 @@ impl EventSource {
             }
             EventChannel::Closed => broadcast::channel(1).1,
         };
-        EventCursor { source: Arc::clone(self), present, changes }
+        EventReader { source: Arc::clone(self), present, changes }
     }
 
     /// Sends the changes of `status` whenever there is a reader. Never returns.
