@@ -120,9 +120,8 @@ fn each_crate_can_be_packaged_and_the_pages_show_one_dependency_line() {
 #[test]
 fn the_walk_finds_the_repository() {
     let tree = Tree::of_this_repository();
-    for path in
-        ["src/lib.rs", "crates/onion/src/limits.rs", "tests/tidy.rs", "README.md", ".config/nextest.toml"]
-    {
+    let sources = ["src/lib.rs", "crates/onion/src/limits.rs", "tests/tidy.rs"];
+    for path in sources.into_iter().chain(["README.md", "Cargo.toml", ".config/nextest.toml"]) {
         assert!(tree.get(path).is_some(), "{path} was not found");
     }
     assert!(tree.rust().count() > 10, "only {} Rust files were found", tree.rust().count());

@@ -1,8 +1,8 @@
 //! The lower bound on the cost of a byte: one copy and all cryptography, for four relays and the
 //! virtual hop.
 //!
-//! `cargo bench -p rustbalance-micro --bench floor` prints the nanoseconds per byte of payload, for each back
-//! end, protocol, number of circuits and direction. A batch has 31 cells of each circuit.
+//! `cargo bench -p rustbalance-micro --bench floor` prints the nanoseconds per byte of payload, for
+//! each back end, protocol, number of circuits and direction. A batch has 31 cells of each circuit.
 
 use std::hint::black_box;
 use std::time::Duration;

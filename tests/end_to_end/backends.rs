@@ -16,7 +16,7 @@ fn answers(service: &Process, requests: usize) -> Vec<String> {
 #[track_caller]
 fn wait_for(service: &Process, address: &str, state: &str, is: impl Fn(&Value) -> bool) -> Value {
     let is = |one: &&Value| one["address"] == address && one["state"] == state && is(one);
-    service.wait_until(address, 60, || service.main()["backends"].list().iter().find(is).cloned())
+    service.wait_until(address, 30, || service.main()["backends"].list().iter().find(is).cloned())
 }
 
 #[test]

@@ -1,15 +1,11 @@
 //! A cluster of programs whose key is on no disk: `examples/embed_cluster.rs`, with real clients.
 
-use std::path::PathBuf;
-
 use kit::{Config, Place, Process, Visitors, clock, eventually, free_address};
 use support::embedded::{EmbeddedNode, KeptKey};
 
 use crate::scene::{POW, client, lab, stir};
 
 const KEYS: &str = "main: the keys are";
-const NO_FILES: [PathBuf; 0] = [];
-
 fn start(name: &'static str, key: Option<&KeptKey>) -> EmbeddedNode {
     EmbeddedNode::start(&EmbeddedNode::example(), name, &lab().arti_toml(), key)
 }
@@ -35,7 +31,7 @@ fn three_programs_outlive_the_one_that_had_the_key_and_no_disk_has_it() {
     served();
 
     let _stirring = stir(client());
-    let visitors = Visitors::fetching(client(), &onion);
+    let visitors = Visitors::fetching_calmly(client(), &onion);
     served();
     let killed = clock::now();
     a.process.kill();
@@ -56,7 +52,7 @@ fn three_programs_outlive_the_one_that_had_the_key_and_no_disk_has_it() {
     b.command("attack");
     b.wait_for_state("main: the effort is", "50");
     for node in [&a, &b, &c] {
-        assert_eq!(key.copies_in(&node.place.path("")), NO_FILES);
+        key.assert_absent(&node.place, &node.process);
         assert!(!node.process.err().contains(&onion[..56]), "the log has the address");
     }
     c.stop();
@@ -79,7 +75,7 @@ fn a_binary_in_a_programs_cluster_stores_neither_key_nor_credentials_also_after_
         let ticket = program.place.rustbalance(order).ok();
         kit::assert_has(&binary.ask(format!("cluster join {ticket}")), &["in memory only"]);
         wait_until_serving(&binary, grant);
-        assert_eq!(key.copies_in(&place.path("")), NO_FILES);
+        key.assert_absent(&place, &binary);
         binary.stop(30);
         binary = config.launch(lab(), &place).answering();
         wait_until_serving(&binary, grant);
@@ -88,7 +84,7 @@ fn a_binary_in_a_programs_cluster_stores_neither_key_nor_credentials_also_after_
             let cluster = &status["cluster"];
             (cluster["role"] == "leader" || cluster["role"] == "voter") && cluster["quorum"] == true
         });
-        assert_eq!(key.copies_in(&place.path("")), NO_FILES);
+        key.assert_absent(&place, &binary);
     }
 }
 

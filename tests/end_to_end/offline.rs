@@ -52,6 +52,6 @@ fn a_node_with_credentials_alone_is_found_by_both_clients() {
     let before = service.revision();
     give(&master.derive("next.periods", MANY, clock::wall()));
     let is_published = || service.main()["state"] == "ready" && service.revision() > before;
-    timed("until they are published", || service.wait_until("new descriptors", 15, is_published));
+    timed("until they are published", || service.wait_until("new descriptors", 5, is_published));
     service.visit(1);
 }

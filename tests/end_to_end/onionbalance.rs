@@ -49,6 +49,7 @@ fn sighup_reads_onionbalances_file_again_and_refuses_a_broken_one() {
     process.wait_for_log("nothing has changed", 30);
     let place = format!("{}:5: services[0].instances[1].address: ", frontend.config.display());
     process.wait_for_log(&place, 10);
+    assert!(matches!(process.main()["instances"].list(), [one] if one["address"] == *first));
     serves_with(&process, &[first]);
 
     reload(&both);

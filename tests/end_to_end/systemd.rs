@@ -4,6 +4,7 @@ use std::net::{TcpListener, TcpStream};
 use std::os::fd::AsFd as _;
 use std::os::unix::net::{UnixDatagram, UnixListener, UnixStream};
 use std::sync::Arc;
+use std::sync::mpsc::{Receiver, sync_channel};
 use std::time::Duration;
 
 use command_fds::{CommandFdExt as _, FdMapping};
@@ -19,6 +20,8 @@ pub(crate) struct Manager {
     place: Place,
     /// Every line so far.
     told: Arc<Mutex<Vec<String>>>,
+    /// Wakes a test at once, which can then see what was true at the message.
+    news: Receiver<()>,
 }
 
 impl Manager {
@@ -26,15 +29,17 @@ impl Manager {
         let (place, told) = (Place::new(), Arc::<Mutex<Vec<_>>>::default());
         let socket = UnixDatagram::bind(place.path("notify")).expect("the path is short");
         let lines = Arc::clone(&told);
+        let (tell, news) = sync_channel(1);
         // Ends with the test program.
         std::thread::spawn(move || {
             let mut message = [0; 4096];
             while let Ok(length) = socket.recv(&mut message) {
                 let text = String::from_utf8_lossy(&message[..length]);
                 lines.lock().extend(text.lines().map(str::to_owned));
+                let _ = tell.try_send(());
             }
         });
-        Manager { place, told }
+        Manager { place, told, news }
     }
 
     /// Has a process report to this manager.
@@ -55,7 +60,11 @@ impl Manager {
     /// Waits until `service` has told something so often.
     #[track_caller]
     pub(crate) fn wait_for(&self, service: &Process, what: &str, times: usize) {
-        service.wait_until(what, 120, || self.count(what) >= times);
+        let deadline = kit::clock::now() + Duration::from_secs(120);
+        while self.count(what) < times {
+            let left = deadline.saturating_duration_since(kit::clock::now());
+            service.expect(self.news.recv_timeout(left).map_err(|_| format!("no {what}")));
+        }
     }
 }
 
@@ -65,7 +74,10 @@ fn systemd_is_told_of_ready_alive_and_stopping() {
     let service = manager.watch(Config::new()).start(lab());
     manager.wait_for(&service, "READY=1", 1);
     assert!(manager.count("STATUS=") > 0);
-    manager.wait_for(&service, ALIVE, manager.count(ALIVE) + 3);
+    for _ in 0..3 {
+        let before = manager.count(ALIVE);
+        service.wait_until(ALIVE, 20, || manager.count(ALIVE) > before);
+    }
     // Messages from before the signal are counted before it: the answer may come at once.
     assert_eq!(manager.count("READY=1"), 1);
     service.signal(Signal::SIGHUP);

@@ -5,7 +5,7 @@ use std::net::{Shutdown, TcpStream};
 
 use crate::{Client, fresh_user};
 
-/// Calls `serve` for each connection, on a thread each, while the process runs. Returns the address.
+/// Calls `serve` on a thread for each connection, while the process runs. Returns the address.
 pub fn backend(serve: impl Fn(TcpStream) + Clone + Send + 'static) -> String {
     rustbalance_lab::backend(serve).expect("loopback has ports")
 }

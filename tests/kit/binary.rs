@@ -14,8 +14,13 @@ pub fn use_binary(path: &Path) {
 /// Returns the binary that is tested: the chosen one, that of `RUSTBALANCE_TEST_BINARY`, or the
 /// built one.
 pub fn binary() -> &'static str {
-    let built = |_| built("rustbalance").display().to_string();
-    BINARY.get_or_init(|| std::env::var("RUSTBALANCE_TEST_BINARY").unwrap_or_else(built))
+    let find = || path_in("RUSTBALANCE_TEST_BINARY").unwrap_or_else(|| built("rustbalance"));
+    BINARY.get_or_init(|| find().display().to_string())
+}
+
+/// Returns the path that a variable names. A relative one starts at the repository.
+pub fn path_in(variable: &str) -> Option<PathBuf> {
+    std::env::var_os(variable).map(|path| crate::repository().join(path))
 }
 
 /// Returns a program of this build, such as `introducer` or `examples/embed_hello`.

@@ -39,7 +39,7 @@ pub use rustbalance_types::clock;
 pub use serde_json::{Value, json};
 
 pub use self::backends::{backend, echo, echoes, reaches};
-pub use self::binary::{binary, built, scratch, use_binary};
+pub use self::binary::{binary, built, path_in, scratch, use_binary};
 pub use self::config::Config;
 pub use self::json::Json;
 pub use self::place::{Place, Words, read, write};

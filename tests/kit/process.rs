@@ -132,10 +132,10 @@ impl Process {
         or_panic(found.with_context(|| self.log()))
     }
 
-    /// Returns a command of its binary that is addressed to it.
+    /// Returns a command of the tested binary that is addressed to it.
     pub fn command(&self, arguments: impl Words) -> Command {
-        let mut command = Command::new(self.config.program());
-        self.place.enter(&mut command).args(arguments.words()).arg("--socket").arg(self.socket());
+        let mut command = self.place.command(arguments);
+        command.arg("--socket").arg(self.socket());
         command
     }
 

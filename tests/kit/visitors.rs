@@ -15,10 +15,6 @@ use rustbalance_types::sync::Mutex;
 
 use crate::{Client, Request, Tally, clock, fresh_user};
 
-/// A client that knows no way fails at once. One after another, each failure takes at least this
-/// long, so that such failures count no more than those that take their time.
-const FAILURE_MIN: Duration = Duration::from_secs(1);
-
 /// The running load. No visit begins after it is dropped.
 #[derive(Debug)]
 pub struct Visitors {
@@ -73,6 +69,18 @@ impl Visitors {
         Visitors::in_a_row(move || client.fetch_fresh(&onion, 80, "/").map(drop))
     }
 
+    /// As [`Visitors::fetching`], but a failure takes at least a second. A client that knows no way
+    /// fails at once, and such failures then count no more than those that take their time.
+    pub fn fetching_calmly(client: &Client, onion: &str) -> Visitors {
+        let (client, onion) = (client.clone(), onion.to_owned());
+        Visitors::in_a_row(move || {
+            let begun = clock::now();
+            client.fetch_fresh(&onion, 80, "/").map(drop).inspect_err(|_| {
+                pause(Duration::from_secs(1).saturating_sub(clock::since(begun)));
+            })
+        })
+    }
+
     /// Makes one visit after another.
     pub fn in_a_row(visit: impl FnMut() -> Result<()> + Send + 'static) -> Visitors {
         Visitors::paced(Duration::ZERO, visit)
@@ -88,8 +96,7 @@ impl Visitors {
             while lasts_until(stop, due) {
                 shared.offered.fetch_add(1, Ordering::Relaxed);
                 let request = Request::timed(clock::now(), &mut visit);
-                due = request.begun
-                    + if request.result.is_ok() { pace } else { pace.max(FAILURE_MIN) };
+                due = request.begun + pace;
                 shared.ended.lock().push(request);
             }
         })

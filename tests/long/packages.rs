@@ -42,8 +42,8 @@ fn release(repository: &Path, out: &Path, target: Option<&Path>) {
 /// What these sources make; or, in `RUSTBALANCE_RELEASE`, what `scripts/release` has made before
 /// and is to be tested.
 static RELEASED: LazyLock<PathBuf> = LazyLock::new(|| {
-    if let Some(made) = std::env::var_os("RUSTBALANCE_RELEASE") {
-        return made.into();
+    if let Some(made) = kit::path_in("RUSTBALANCE_RELEASE") {
+        return made;
     }
     let out = kit::scratch().join("packages");
     let _ = std::fs::remove_dir_all(&out);

@@ -25,8 +25,10 @@ fn relays_that_die_one_after_another_are_survived() {
     // A client for each service, so that a client's dead guard counts for its own service only.
     let clients = ["ours", "theirs"].map(|name| new_client(&lab, name));
     peer.wait_reachable(&clients[1], 80).expect("C tor serves");
-    let loads = [(&clients[0], &service.onion), (&clients[1], &peer.hostname)]
-        .map(|(client, onion)| Visitors::fetching(&client.clone().with_timeout(PATIENCE), onion));
+    let loads =
+        [(&clients[0], &service.onion), (&clients[1], &peer.hostname)].map(|(client, onion)| {
+            Visitors::fetching_calmly(&client.clone().with_timeout(PATIENCE), onion)
+        });
     for relay in lab.relays() {
         lab.stop_relay(relay).expect("the relay runs");
         pause(AWAY);

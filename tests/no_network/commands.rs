@@ -30,7 +30,8 @@ fn events_are_those_of_the_log_and_are_followed_into_the_next_process() {
     follower.wait_until("the next process's first event", 90, || {
         follower.logged("{\"number\":1,") == 2
     });
-    assert_has(&follower.err(), &["the service has restarted"]);
+    assert_has(&follower.err(), &["waiting for it", "the service has restarted"]);
+    assert_eq!(follower.out().matches("{\"number\":1,").count(), 2);
     assert_eq!(follower.ended(), None);
 }
 

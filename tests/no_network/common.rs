@@ -53,7 +53,7 @@ pub(crate) fn configured(config: impl std::fmt::Display) -> Place {
 /// Sends SIGTERM, and asserts the exit code 0.
 #[track_caller]
 pub(crate) fn stop(process: &Process) {
-    assert_eq!(process.stop(90).code(), Some(0), "{}", process.log());
+    assert_eq!(process.stop(30).code(), Some(0), "{}", process.log());
 }
 
 /// Asserts that one line of `text` has all of `words`.

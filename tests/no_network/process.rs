@@ -247,7 +247,7 @@ fn sigterm_ends_it_with_0_and_leaves_neither_socket_nor_lock() {
     drop(lock);
     let again = Process::start(&process.place);
     again.signal(Signal::SIGINT);
-    again.finish(90).ok();
+    again.finish(30).ok();
 }
 
 #[test]

@@ -60,7 +60,8 @@ fn a_signal_in_the_first_moments_waits_until_it_is_served() {
         let process = start_up_to_handlers();
         kit::pause(Duration::from_millis(delay_ms));
         process.signal(Signal::SIGHUP);
-        process.answering().wait_for_log("reload: ", 90);
+        process.wait_for_log("reload: ", 90);
+        drop(process.answering());
     }
     stop(&start_up_to_handlers());
 }

@@ -1,6 +1,6 @@
 //! The binary opens the files that releases have written, and refuses those of later versions.
-//! `stored/README.md` says how the files were made. What a process does not show of them (counters,
-//! digests, nonces, members, grants) is asserted by the unit tests that the README names.
+//! `released/stored/README.md` says how the files were made. What a process does not show of them
+//! (counters, digests, nonces, members, grants) is asserted by the unit tests that it names.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;

@@ -40,15 +40,25 @@ impl KeptKey {
         }
         // A socket cannot be read, and a temporary file may be gone.
         let Ok(contents) = std::fs::read(path) else { return Vec::new() };
+        let is_copy = self.is_in(&contents) || contents.starts_with(b"rustbalance credentials\n");
+        if is_copy { vec![path.to_owned()] } else { Vec::new() }
+    }
+
+    /// Asserts that neither the files of `place` nor a process's output have a copy.
+    #[track_caller]
+    pub fn assert_absent(&self, place: &Place, process: &Program) {
+        assert_eq!(self.copies_in(&place.path("")), [] as [PathBuf; 0]);
+        assert!(!self.is_in(process.log().as_bytes()), "the output has the key");
+    }
+
+    fn is_in(&self, contents: &[u8]) -> bool {
         let seed = self.seed();
         // The scalar and the nonce's prefix (RFC 8032, section 5.1.5).
         let mut expanded = Sha512::digest(seed);
         (expanded[0], expanded[31]) = (expanded[0] & 0xf8, expanded[31] & 0x7f | 0x40);
         let parts = [&seed[..], &expanded[..32], &expanded[32..]];
         let mut spelled = parts.into_iter().flat_map(spellings);
-        let is_copy = spelled.any(|part| memchr::memmem::find(&contents, &part).is_some())
-            || contents.starts_with(b"rustbalance credentials\n");
-        if is_copy { vec![path.to_owned()] } else { Vec::new() }
+        spelled.any(|part| memchr::memmem::find(contents, &part).is_some())
     }
 
     fn seed(&self) -> [u8; 32] {

@@ -123,6 +123,15 @@ impl Introducer {
     }
 }
 
+impl Drop for Introducer {
+    /// Fails the test if the introductions have ended before their time.
+    fn drop(&mut self) {
+        if !std::thread::panicking() {
+            self.sent();
+        }
+    }
+}
+
 fn fetch(client: &Client, onion: &str, place: &Place) -> anyhow::Result<()> {
     let descriptor = client.control()?.fetch_descriptor(onion)? + "\n";
     Ok(std::fs::rename(place.write("next", descriptor), place.path("descriptor"))?)

@@ -28,8 +28,7 @@ const MAY_PRINT: &[&str] = &["crates/cli/", "src/main.rs", "crates/types/src/tes
 
 /// Files that may sleep in a test: the helpers that wait on a condition, and the released
 /// examples, which are only compiled.
-const MAY_POLL: &[&str] =
-    &["tests/kit/", "tests/library/released/examples/"];
+const MAY_POLL: &[&str] = &["tests/kit/", "tests/library/released/examples/"];
 
 const BANS: &[Ban] = &[
     ban("#[ignore", EVERYWHERE, &[], "call a slow test's file tests/long/NAME.rs: it runs then"),

@@ -3,6 +3,7 @@
 
 use std::fs::File;
 use std::io::Write as _;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -93,7 +94,9 @@ impl Bench {
         run: impl FnOnce(&mut Bench) -> Result<()>,
     ) -> Result<()> {
         let (stolen, started) = (machine_stolen(), Instant::now());
-        let result = run(self);
+        // The kit panics where a program cannot start, and that must not cost the other suites.
+        let result = catch_unwind(AssertUnwindSafe(|| run(self)));
+        let result = result.unwrap_or_else(|_| Err(anyhow::anyhow!("the suite has panicked")));
         let seconds = started.elapsed().as_secs_f64();
         let steal = percent_of_machine(machine_stolen().saturating_sub(stolen), seconds);
         self.record(Sample::new(HOST, name, 0, [(STEAL, steal), ("minutes", seconds / 60.0)]))?;

@@ -177,6 +177,9 @@ fn run(arguments: &Arguments) -> Result<bool> {
     let absolute = |file: &PathBuf| {
         std::fs::canonicalize(file).with_context(|| format!("there is no {}", file.display()))
     };
+    for name in ["RUSTBALANCE_TEST_CIRCUITS", "RUSTBALANCE_TEST_IO"] {
+        anyhow::ensure!(std::env::var_os(name).is_none(), "{name} would change every subject");
+    }
     kit::use_binary(&absolute(&arguments.rustbalance)?);
     let other = arguments.other.as_ref().map(absolute).transpose()?;
     std::fs::create_dir(out).with_context(|| format!("cannot make {}", out.display()))?;

@@ -36,8 +36,8 @@ fn start_a_sixth(first: usize) -> (Program, Place) {
 fn run_a_third(first: usize) {
     for (suite, place) in [first, first + 3].map(start_a_sixth) {
         suite.finish(SECONDS_MAX).ok();
-        for file in ["run/README.md", "run/raw.jsonl", "run/binaries.txt"] {
-            assert!(place.has(file), "there is no {file}");
+        for file in ["README.md", "raw.jsonl", "binaries.txt"] {
+            assert!(place.has(&format!("run/{file}")), "there is no {file}");
         }
     }
 }

@@ -86,7 +86,7 @@ fn a_cluster_keeps_the_key_in_memory_through_a_join_a_lock_and_restarts() {
     let all_are = |nodes: &[EmbeddedNode], state| {
         for node in nodes {
             node.wait_for_state("main: the keys are", state);
-            assert_eq!(key.copies_in(&node.place.path("")), NO_FILES);
+            key.assert_absent(&node.place, &node.process);
         }
     };
     let unlock = format!("unlock\n{}", key.pem);

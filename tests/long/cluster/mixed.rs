@@ -13,7 +13,7 @@ use crate::common::{full_lab, new_client, run};
 
 /// Returns the binary of the last release. Without one, notes that the test is skipped.
 pub(super) fn old_binary() -> Option<String> {
-    let binary = std::env::var("RUSTBALANCE_TEST_OLD_BINARY").ok();
+    let binary = kit::path_in("RUSTBALANCE_TEST_OLD_BINARY").map(|path| path.display().to_string());
     if binary.is_none() {
         kit::skipped("RUSTBALANCE_TEST_OLD_BINARY names no binary");
     }

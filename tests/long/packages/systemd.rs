@@ -101,7 +101,7 @@ fn wrong_file_keeps_the_process(guest: &mut VirtualMachine, install: &str) {
 
 #[test]
 fn a_package_upgrades_the_running_package_of_an_earlier_release_under_clients() {
-    let Some(earlier) = std::env::var_os("RUSTBALANCE_TEST_OLD_PACKAGE") else {
+    let Some(earlier) = kit::path_in("RUSTBALANCE_TEST_OLD_PACKAGE") else {
         return kit::skipped("RUSTBALANCE_TEST_OLD_PACKAGE names no package");
     };
     let lab = small_lab();

@@ -16,7 +16,7 @@ use self::faults::Fault;
 use self::visitors::{Backend, PORT};
 use crate::common::{at_once, secs};
 
-/// The verdict counts as it stands so long after the fault has begun.
+/// The diagnosis counts as it stands so long after the fault has begun.
 const TRIAL_SECONDS: u64 = 60;
 /// A trial begins when nothing has been the limit for so long.
 const CALM: Duration = Duration::from_secs(10);
@@ -24,7 +24,7 @@ const CALM: Duration = Duration::from_secs(10);
 /// What the status has said in one trial.
 struct Trial {
     fault: Fault,
-    /// The verdict of each second.
+    /// The diagnosis of each second.
     causes: Vec<String>,
 }
 
@@ -39,7 +39,7 @@ impl Trial {
 }
 
 /// Returns the cause and its evidence.
-fn verdict(site: &RoughService) -> (String, String) {
+fn diagnosis(site: &RoughService) -> (String, String) {
     let status = site.service.status();
     let text = |field: &str| status["bottleneck"][field].as_str().unwrap_or_default().to_owned();
     (text("cause"), text("evidence"))
@@ -48,7 +48,7 @@ fn verdict(site: &RoughService) -> (String, String) {
 fn wait_for_calm(site: &RoughService) {
     let mut troubled_at = clock::now();
     site.service.wait_until("the end of the last fault", 300, || {
-        if verdict(site).0 != "nothing" {
+        if diagnosis(site).0 != "nothing" {
             troubled_at = clock::now();
         }
         clock::since(troubled_at) >= CALM
@@ -66,7 +66,7 @@ fn run_trial(site: &RoughService, backend: &Backend, fault: Fault) -> Trial {
     let mut report = format!("{fault:?}: {text}\n");
     let mut causes: Vec<String> = Vec::new();
     while clock::since(begun).as_secs() < TRIAL_SECONDS {
-        let (cause, evidence) = verdict(site);
+        let (cause, evidence) = diagnosis(site);
         if causes.last() != Some(&cause) {
             report += &format!("  {:>2} s {cause}: {evidence}\n", clock::since(begun).as_secs());
         }
@@ -105,11 +105,11 @@ fn run_network(number: usize) -> Vec<Trial> {
 }
 
 #[test]
-fn the_verdict_names_a_hidden_fault_within_a_minute_and_blames_nothing_without_one() {
+fn the_diagnosis_names_a_hidden_fault_within_a_minute_and_blames_nothing_without_one() {
     let first = rand::random_range(0..2);
     let trials = Vec::from_iter(at_once(first..first + 3, run_network).into_iter().flatten());
     let right = trials.iter().filter(|trial| trial.is_right()).count();
-    println!("{right} of {} verdicts are right", trials.len());
+    println!("{right} of {} diagnoses are right", trials.len());
     let mut controls = trials.iter().filter(|trial| trial.fault == Fault::None);
     assert!(!controls.any(Trial::blames_something), "a healthy service has found a limit");
     assert!(right >= 19, "{right} of {}", trials.len());

@@ -55,19 +55,19 @@ fn an_upgrade_shows_what_it_waits_for_and_the_signal_that_ends_it() {
 
 /// The old process is played by this test, which answers only a request for its status.
 #[test]
-fn a_process_before_0_5_0_is_refused_by_its_version() {
+fn a_process_before_0_6_0_is_refused_by_its_version() {
     let place = used_place();
     let listener = UnixListener::bind(place.path("state/admin.sock")).expect("the socket is gone");
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
             let request = BufReader::new(&stream).lines().next().and_then(Result::ok);
             if request.as_deref() == Some(r#"{"command":"status"}"#) {
-                writeln!(&stream, r#"{{"version":"0.4.0"}}"#).expect("the new process reads");
+                writeln!(&stream, r#"{{"version":"0.5.0"}}"#).expect("the new process reads");
             }
         }
     });
     let said = place.run("run --take-over");
-    assert!(said.code != 0 && said.err.contains("has version 0.4.0, and goes on"), "{said:?}");
+    assert!(said.code != 0 && said.err.contains("has version 0.5.0, and goes on"), "{said:?}");
 }
 
 #[test]

@@ -103,9 +103,13 @@ fn swap(process: &Process) -> Result<Values> {
 
 /// Returns the nodes that are to die, once the points of all nodes are published.
 fn victims(nodes: &[Process], death: Death) -> Option<Vec<usize>> {
-    let members = nodes[0].cluster()["members"].as_array()?.clone();
-    let serving = members.iter().filter(|one| one["state"] == "serving").count();
-    let publisher = nodes.iter().position(Process::publishes).filter(|_| serving >= nodes.len())?;
+    let cluster = nodes[0].cluster();
+    let serving =
+        cluster["members"].as_array()?.iter().filter(|one| one["state"] == "serving").count();
+    let publisher = nodes
+        .iter()
+        .position(|node| node.cluster()["node"] == cluster["publisher"])
+        .filter(|_| serving >= nodes.len())?;
     // A node has three, and of several points at one relay only one is published.
     let has_all = |one: &Value| one["intro_points"].as_u64() > Some(3);
     everywhere(&nodes[publisher]).filter(|all| all.iter().all(has_all))?;

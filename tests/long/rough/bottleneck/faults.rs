@@ -45,7 +45,7 @@ fn until<'a>(text: String, end: impl FnOnce() + 'a) -> (String, ActiveFault<'a>)
 }
 
 impl Fault {
-    /// Returns the right verdict.
+    /// Returns the right diagnosis.
     pub(super) fn cause(self) -> &'static str {
         match self {
             Fault::None => "nothing",

@@ -7,11 +7,11 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rustbalance_lab::disk::SmallDisk;
 use rustbalance_types::clock;
 use rustbalance_types::role::Role;
 use rustbalance_vault::client_keys::generate;
 use rustbalance_vault::{Credentials, KeysKind, Locked, MasterKey, ServiceKeys, Window};
-use rustbalance_lab::disk::SmallDisk;
 use tokio::sync::watch;
 use tor_linkspec::RelayIds;
 

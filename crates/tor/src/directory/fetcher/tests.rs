@@ -9,8 +9,8 @@ use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use rustbalance_link::CoreRuntime;
 use rustbalance_types::clock;
-use test_directory::{Authority, Directory as Documents, PROTOCOLS, database, folder_of_2019};
 use test_directory::lies::{mutate, seed};
+use test_directory::{Authority, Directory as Documents, PROTOCOLS, database, folder_of_2019};
 use tor_netdir::MdReceiver as _;
 
 use self::world::{AUTHORITIES, HOUR, World, diff};
