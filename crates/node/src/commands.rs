@@ -109,7 +109,7 @@ impl CommandRunner {
             AdminCommand::Turbo(command, reply) => reply.send(turbo.command(command)),
             AdminCommand::Swap(request, reply) => reply.send(hydra.swap(registry, &request)),
             AdminCommand::Backend(request, reply) => {
-                reply.send(blocking(traffic, |traffic| traffic.backend(request)).await);
+                reply.send(traffic.without_stall(|traffic| traffic.backend(request)).await);
             }
             AdminCommand::Admission(request, reply) => {
                 reply.send(blocking(traffic, |traffic| traffic.admission(request)).await);
@@ -118,7 +118,7 @@ impl CommandRunner {
                 reply.send(Ok(circuits::busiest(registry, count.into())))
             }
             AdminCommand::SetVerdict(request, reply) => {
-                let set = blocking(traffic, move |traffic| traffic.set_verdict(request, Operator));
+                let set = traffic.without_stall(move |traffic| traffic.set_verdict(request, Operator));
                 reply.send(set.await);
             }
             AdminCommand::CloseCircuit(circuit, reply) => {

@@ -121,6 +121,15 @@ impl TrafficCommands {
         }
     }
 
+    /// Runs a command that waits for nothing but the old process. Only then does it need a thread,
+    /// so that a ban works at the limit of tasks too.
+    pub(super) async fn without_stall<T: Send + 'static>(
+        self: &Arc<Self>,
+        command: impl FnOnce(&Self) -> Result<T, AdminError> + Send + 'static,
+    ) -> Result<T, AdminError> {
+        if self.running_old_process().is_some() { blocking(self, command).await } else { command(self) }
+    }
+
     /// Returns the connection to the old process of an upgrade, while that process runs.
     pub(crate) fn running_old_process(&self) -> Option<Arc<OldProcess>> {
         self.old_process.upgrade().filter(|_| self.lifecycle.state().is_beside_old_process())
