@@ -31,7 +31,7 @@ use rustbalance::{
     PortConfig, PortTarget, RedactingWriter, Running, ServiceBuilder,
 };
 use tokio::io::{AsyncBufReadExt as _, BufReader};
-use tokio::task::spawn_blocking;
+use tokio::task::{block_in_place, spawn_blocking};
 
 #[global_allocator]
 static ALLOCATOR: System = System;
@@ -94,13 +94,13 @@ async fn wait_until_ready(running: &Running) -> Result<()> {
 async fn run_commands(running: &Running) -> Result<()> {
     let mut lines = BufReader::new(tokio::io::stdin()).lines();
     while let Some(line) = lines.next_line().await? {
+        let lead_to = |target| block_in_place(|| running.set_ports("main", port_80(target)));
         match line.trim() {
-            "status" => println!("{}", serde_json::to_string(&running.full_status())?),
-            "maintenance" => running.set_ports("main", port_80(PortTarget::Hello))?,
-            "open" => {
-                let shop = BackendAddress::Handler("shop".to_owned());
-                running.set_ports("main", port_80(PortTarget::backends([shop])))?;
+            "status" => {
+                println!("{}", serde_json::to_string(&block_in_place(|| running.full_status()))?);
             }
+            "maintenance" => lead_to(PortTarget::Hello)?,
+            "open" => lead_to(PortTarget::backends([BackendAddress::Handler("shop".to_owned())]))?,
             "stop" => break,
             other => println!("{other}? status, maintenance, open or stop"),
         }

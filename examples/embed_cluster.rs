@@ -31,7 +31,7 @@ use rustbalance::{
 };
 use tokio::io::{AsyncBufReadExt as _, BufReader, Lines, Stdin};
 use tokio::sync::Semaphore;
-use tokio::task::spawn_blocking;
+use tokio::task::{block_in_place, spawn_blocking};
 
 type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 type Input = Lines<BufReader<Stdin>>;
@@ -102,7 +102,7 @@ async fn page(State(running): State<Running>) -> (StatusCode, &'static str) {
 
 /// Admits 20 new clients a second, and asks each for a puzzle of effort 50.
 fn report_attack(running: &Running) -> Result<()> {
-    Ok(running.tighten_admission(SERVICE, 20, 50, TEN_MINUTES)?)
+    Ok(block_in_place(|| running.tighten_admission(SERVICE, 20, 50, TEN_MINUTES))?)
 }
 
 async fn print_events(running: Running) {
@@ -141,7 +141,10 @@ async fn run_command(running: &Running, line: &str, input: &mut Input) -> Result
         ["join", ticket] => running.join_cluster(ticket).await?,
         ["attack"] => report_attack(running)?,
         ["lock"] => running.lock_cluster_keys(true).await?,
-        ["unlock"] => running.provide_key(SERVICE, read_key(input).await?.ok_or("no key came")?)?,
+        ["unlock"] => {
+            let key = read_key(input).await?.ok_or("no key came")?;
+            block_in_place(|| running.provide_key(SERVICE, key))?;
+        }
         _ => return Err("the commands are found, invite, join, attack, lock, unlock, stop".into()),
     }
     Ok(())

@@ -28,7 +28,7 @@ use rustbalance::{
     OnionOrigin, PortBuilder, Running, ServiceBuilder, Verdict,
 };
 use tokio::io::{AsyncBufReadExt as _, BufReader};
-use tokio::task::spawn_blocking;
+use tokio::task::{block_in_place, spawn_blocking};
 
 /// Requests that a circuit may send to the gate before it is banned.
 const REQUESTS_MAX: u32 = 3;
@@ -89,14 +89,14 @@ async fn rotate_mirrors(running: &Running) -> Result<(), Box<dyn Error>> {
     let mut lines = BufReader::new(tokio::io::stdin()).lines();
     let mut current: Option<AddedService> = None;
     for number in 1.. {
-        let mirror = running.add_service(new_mirror(number))?;
+        let mirror = block_in_place(|| running.add_service(new_mirror(number)))?;
         if !mirror.reachable().await {
             return Err("the process has ended".into());
         }
         let onion = mirror.onion().to_owned();
         // Remove the previous mirror only now, so that one mirror is always reachable.
         if let Some(previous) = current.replace(mirror) {
-            running.remove_service(previous.name())?;
+            block_in_place(|| running.remove_service(previous.name()))?;
         }
         println!("mirror {onion}");
         if lines.next_line().await?.is_none() {
@@ -112,19 +112,30 @@ fn new_mirror(number: u64) -> NewService {
     NewService::new(ServiceBuilder::new(&format!("mirror-{number}")).port(port))
 }
 
+impl Gate {
+    /// Counts a request, and returns how many its circuit has made.
+    fn count(&self, circuit: CircuitId) -> u32 {
+        let mut requests = self.requests.lock().unwrap_or_else(PoisonError::into_inner);
+        if requests.len() >= CIRCUITS_MAX {
+            requests.clear();
+        }
+        *requests.entry(circuit).and_modify(|count| *count += 1).or_insert(1)
+    }
+
+    async fn judge(&self, circuit: CircuitId, verdict: Verdict) {
+        let running = self.running.clone();
+        // During an upgrade, this waits for the old process.
+        let _ = spawn_blocking(move || running.set_verdict(circuit, verdict, VERDICT_LIFETIME)).await;
+    }
+}
+
 /// Refuse a request, and ban its circuit after too many requests.
 async fn challenge(
     State(gate): State<Arc<Gate>>,
     ConnectInfo(origin): ConnectInfo<OnionOrigin>,
 ) -> impl IntoResponse {
-    let mut requests = gate.requests.lock().unwrap_or_else(PoisonError::into_inner);
-    if requests.len() >= CIRCUITS_MAX {
-        requests.clear();
-    }
-    let count = requests.entry(origin.circuit).or_default();
-    *count += 1;
-    if *count >= REQUESTS_MAX {
-        gate.running.set_verdict(origin.circuit, Verdict::Banned, VERDICT_LIFETIME);
+    if gate.count(origin.circuit) >= REQUESTS_MAX {
+        gate.judge(origin.circuit, Verdict::Banned).await;
     }
     (StatusCode::FORBIDDEN, [(CONNECTION, "close")], "Ask for /pass first\n")
 }
@@ -133,7 +144,7 @@ async fn pass(
     State(gate): State<Arc<Gate>>,
     ConnectInfo(origin): ConnectInfo<OnionOrigin>,
 ) -> impl IntoResponse {
-    gate.running.set_verdict(origin.circuit, Verdict::Preferred, VERDICT_LIFETIME);
+    gate.judge(origin.circuit, Verdict::Preferred).await;
     // A verdict applies to the circuit's next stream.
     ([(CONNECTION, "close")], "Passed\n")
 }
