@@ -125,7 +125,8 @@ impl Gate {
     async fn judge(&self, circuit: CircuitId, verdict: Verdict) {
         let running = self.running.clone();
         // During an upgrade, this waits for the old process.
-        let _ = spawn_blocking(move || running.set_verdict(circuit, verdict, VERDICT_LIFETIME)).await;
+        let _ =
+            spawn_blocking(move || running.set_verdict(circuit, verdict, VERDICT_LIFETIME)).await;
     }
 }
 

@@ -20,7 +20,7 @@ use support::occupied_address;
 
 /// Write a configuration whose one service has this backend, with `tables` after the service.
 fn configure(place: &Place, backend: &str, tables: &str) {
-    place.configure(&format!(
+    place.configure(format!(
         "state_dir = \"state\"\n[turbo]\ninstances = 1\n[[service]]\nname = \"main\"\n\
          [[service.port]]\nvirtual = 80\n{backend}\n{tables}\n{NO_NETWORK}"
     ));

@@ -118,7 +118,8 @@ impl CommandRunner {
                 reply.send(Ok(circuits::busiest(registry, count.into())))
             }
             AdminCommand::SetVerdict(request, reply) => {
-                let set = traffic.without_stall(move |traffic| traffic.set_verdict(request, Operator));
+                let set =
+                    traffic.without_stall(move |traffic| traffic.set_verdict(request, Operator));
                 reply.send(set.await);
             }
             AdminCommand::CloseCircuit(circuit, reply) => {

@@ -12,7 +12,7 @@ fn guards_see_the_binarys_client_hello_whichever_provider_the_program_has() {
     let of_this_program = || {
         let place = Place::new();
         client_hello::record(|arti| {
-            place.configure(&format!("state_dir = 'state'\nadded_services_max = 1\n{arti}"));
+            place.configure(format!("state_dir = 'state'\nadded_services_max = 1\n{arti}"));
             Launch::new_full(super::load(&place)).spawn(drop).expect("the file is right")
         })
     };

@@ -20,7 +20,7 @@ fn chosen_circuits_reach_the_handler_and_can_be_banned_and_closed() {
     let relay = TcpListener::bind("127.0.0.1:0").expect("loopback has ports");
     let address = relay.local_addr().expect("the socket is bound").to_string();
     let place = Place::new();
-    place.configure(&format!(
+    place.configure(format!(
         "state_dir = 'state'\n[[service]]\nname = 'main'\n\
          port = [{{ virtual = 80, backends = ['handler:app'] }}]\n{}",
         NO_NETWORK.replace("127.0.0.1:1", &address)

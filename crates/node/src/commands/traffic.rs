@@ -127,7 +127,11 @@ impl TrafficCommands {
         self: &Arc<Self>,
         command: impl FnOnce(&Self) -> Result<T, AdminError> + Send + 'static,
     ) -> Result<T, AdminError> {
-        if self.running_old_process().is_some() { blocking(self, command).await } else { command(self) }
+        if self.running_old_process().is_some() {
+            blocking(self, command).await
+        } else {
+            command(self)
+        }
     }
 
     /// Returns the connection to the old process of an upgrade, while that process runs.
