@@ -151,13 +151,14 @@ fn a_warning_of_the_compiler_or_of_a_lint_fails_each_time() {
 
 /// Makes a small workspace with copies of `scripts/test` and `.ci/run`. The compiler, clippy and
 /// rustfmt are the real ones; `scripts/setup` and cargo-deny are stand-ins.
-const SMALL_WORKSPACE: &str = r#"mkdir .ci .cargo scripts tests bin
+const SMALL_WORKSPACE: &str = r#"mkdir .ci .cargo scripts tests examples bin
     for file in .ci/run .cargo/config.toml scripts/test scripts/lib.sh; do
         cp "$REPO/$file" "$file"
     done
     printf '#!/bin/sh\n' | tee scripts/setup >bin/cargo-deny
     chmod +x scripts/setup bin/*
     echo >tests/scripts.rs
+    echo 'fn main() {}' >examples/small_one.rs
     printf '%s\n' '[package]' 'name = "small"' 'edition = "2024"' 'rust-version = "1.85"' \
         'autotests = false' '[lib]' 'path = "small.rs"' '[workspace]' \
         '[[test]]' 'name = "scripts"' 'test = false' >Cargo.toml
@@ -171,7 +172,8 @@ fn a_lint_or_the_format_fails_ci_and_not_the_readmes_command_which_shares_cargos
         if std::fs::read_to_string(&file).ok().as_deref() != Some(code) {
             std::fs::write(file, code).expect("it is writable");
         }
-        bash(directory.path(), &format!("PATH=$PWD/bin:$PATH {command}"))
+        let environment = "unset CI RUSTC_WORKSPACE_WRAPPER; PATH=$PWD/bin:$PATH";
+        bash(directory.path(), &format!("{environment} {command}"))
     };
     let (is_made, said) = bash(directory.path(), SMALL_WORKSPACE);
     assert!(is_made, "{said}");
