@@ -14,7 +14,7 @@
 //! | permissions | `permissions` (a feature), [`trusted_group`], [`mounts`] |
 //! | the cryptography of TLS | `tls` (a feature) |
 //! | time, locks | [`clock`], [`timers`], [`sync`] |
-//! | large slices, addresses, messages | [`copy`], [`ip`], [`text`] |
+//! | large slices, addresses, messages | [`copy`], [`ip`], [`text`], [`shell`] |
 
 pub mod allowance;
 pub mod bounded_file;
@@ -42,6 +42,7 @@ pub mod redact;
 pub mod repeats;
 pub mod role;
 pub mod secret;
+pub mod shell;
 pub mod socket_file;
 pub mod stage;
 pub mod state_dir;
