@@ -552,6 +552,20 @@ tests:
               summary: A changed setting on a waits for a restart
               runbook: docs/monitoring.md#rustbalancerestartpending
 
+  - name: a start withholds a service; on b the operator mends that at once
+    interval: 1m
+    input_series:
+      - {series: 'rustbalance_services_withheld{instance="a"}', values: '0x3 1x10'}
+      - {series: 'rustbalance_services_withheld{instance="b"}', values: '0x3 1 0x9'}
+    alert_rule_test:
+      - alertname: RustBalanceServiceWithheld
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: a}
+            exp_annotations:
+              summary: "A service on a is withheld: clients cannot come"
+              runbook: docs/monitoring.md#rustbalanceservicewithheld
+
   - name: credentials while no node has the master key open
     interval: 1m
     input_series:

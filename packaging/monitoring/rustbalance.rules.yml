@@ -48,6 +48,14 @@ groups:
           summary: "{{ $labels.service }} has no published descriptor: clients cannot come"
           runbook: docs/monitoring.md#rustbalanceservicenotready
 
+      - alert: RustBalanceServiceWithheld
+        expr: rustbalance_services_withheld > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "A service on {{ $labels.instance }} is withheld: clients cannot come"
+          runbook: docs/monitoring.md#rustbalanceservicewithheld
+
       - alert: RustBalanceServiceDegraded
         expr: |
           rustbalance_service_state{state="degraded"} == 1

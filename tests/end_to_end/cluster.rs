@@ -60,7 +60,7 @@ fn refuses_an_upgrade_without_keys(node: &Process) {
     let [keys, away] = ["main.periods", "main.away"].map(|name| node.state(name));
     std::fs::rename(&keys, &away).expect("the keys came by joining");
     node.signal(Signal::SIGUSR2);
-    node.wait_for_log("has no keys, and the running process may serve it", 60);
+    node.wait_for_log("main.key is gone", 60);
     assert_eq!(node.main()["state"], "ready");
     std::fs::rename(&away, &keys).expect("the file is there");
 }

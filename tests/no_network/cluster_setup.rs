@@ -120,16 +120,18 @@ fn a_member_makes_no_key_unasked() {
     let place = &first.place;
     first.wait_until("the membership is stored", 90, || place.has("state/cluster.json"));
     place.configure(format!("{}\n{}", place.read(FILE), service("shop", "")));
-    for line in ["check", "reload", "run --take-over", "run"] {
-        if line == "run" {
-            stop(&first);
-        }
+    for line in ["check", "reload", "run --take-over"] {
         let answer = place.run(line);
         assert!(answer.code != 0 && !place.has("state/shop.key"), "{line}: {answer:?}");
         assert_has(&answer.err, &["makes none", "key new"]);
     }
+    stop(&first);
+    let restarted = Process::start(place);
+    assert_has(&restarted.ask("status"), &["main: ", "\"shop\" is withheld", "makes none"]);
+    assert!(!place.has("state/shop.key"));
     place.new_key("state/shop.key");
-    assert_has(&Process::start(place).ask("status"), &["shop: "]);
+    restarted.ask("reload");
+    assert_has(&restarted.ask("status"), &["shop: "]);
 }
 
 #[test]

@@ -2,10 +2,10 @@
 
 use std::net::TcpListener;
 
-use kit::{Config, Process, assert_has, assert_lacks};
+use kit::{Config, Json as _, Process, assert_has, assert_lacks};
 use support::seccomp::without_connections;
 
-use crate::common::{RECIPIENT, assert_no_start, configured, hello, listener};
+use crate::common::{RECIPIENT, assert_no_start, configured, hello, listener, service, stop};
 use crate::reload::reload;
 
 /// Gives the service another name, and the key that it has made under its first.
@@ -37,6 +37,7 @@ fn an_address_that_went_through_a_proxy_is_served_directly_only_with_direct_link
     assert_no_start(&place, &["remove `direct_links`"]);
 
     // Another address needs no line, and the first one does not come back as an added service.
+    place.new_key("state/other.key");
     let other = hello().service("name = 'other'").start_offline_in(&place);
     other.run("service add --port 80=unix:app.sock --key state/main.key").fails(1, &[DIRECT]);
     drop(other);
@@ -140,7 +141,7 @@ fn a_reload_that_fails_still_shuts_removed_clients_out() {
 }
 
 #[test]
-fn neither_a_reload_nor_an_upgrade_replaces_an_address_with_a_new_key() {
+fn no_start_reload_or_upgrade_replaces_an_address_with_a_new_key() {
     let place = configured(hello());
     assert_has(&place.run("check").out, &["\"main\" would get a new key"]);
     let process = Process::start(&place);
@@ -148,13 +149,107 @@ fn neither_a_reload_nor_an_upgrade_replaces_an_address_with_a_new_key() {
     let onion = process.main()["onion"].take();
 
     place.configure(hello().service("name = 'shop'"));
-    assert_has(&place.run("check").out, &["\"shop\" would get a new key"]);
-    process.run("reload").fails(78, &["name its key file with `key`"]);
-    place.run("run --take-over").fails(78, &["the running process may serve it"]);
-    assert!(!place.has("state/shop.key") && process.main()["onion"] == onion);
+    let advice = format!("`key = {:?}`", place.name("state/main.key"));
+    for line in ["check", "reload", "run --take-over"] {
+        place.run(line).fails(78, &[&advice]);
+    }
+    assert_eq!(process.main()["onion"], onion);
+    process.kill();
+    assert_no_start(&place, &[&advice]);
+    assert!(!place.has("state/shop.key"));
 
-    reload(&process, hello().service("name = 'shop'\nkey = 'state/main.key'")).ok();
+    let renamed = hello().service("name = 'shop'").service(advice.trim_matches('`'));
+    let process = renamed.start_offline_in(&place);
+    assert_eq!(process.main()["onion"], onion);
     reload(&process, hello().service("name = 'wiki'")).fails(78, &["state/wiki.key` first"]);
     place.new_key("state/wiki.key");
     assert_has(&process.ask("reload"), &["\"wiki\" is added"]);
+
+    // The address that has ended is no reason to refuse a further service.
+    process.kill();
+    let further = hello().service("name = 'wiki'").with(service("blog", ""));
+    assert_eq!(further.start_offline_in(&place).status()["services"].list().len(), 2);
+}
+
+#[test]
+fn a_start_withholds_only_the_service_concerned_and_traps_no_reload_or_upgrade() {
+    let process = hello().with(service("shop", "")).start_offline();
+    let place = &process.place;
+    let onion = process.status()["services"][1]["onion"].take();
+    stop(&process);
+
+    // The second start must not take the rename for granted.
+    let renamed = || hello().with(service("store", ""));
+    stop(&renamed().start_offline_in(place));
+    let process = renamed().start_offline_in(place);
+    let assert_withheld = || {
+        let status = process.status();
+        assert_eq!(status["services"].list().len(), 1);
+        assert_eq!(status["withheld"][0]["name"], "store");
+        assert_has(status["serving"]["cause"].text(), &["store: it is withheld"]);
+        assert_has(&process.ask("status"), &["\"store\" is withheld", "shop.key"]);
+    };
+    assert_withheld();
+    let answer = reload(&process, renamed().set("log.level", "debug"));
+    assert_has(&answer.out, &["applied: [log] level"]);
+    answer.fails(1, &["\"store\" is withheld"]);
+    process.take_over();
+    assert_withheld();
+
+    reload(&process, hello().with(service("store", "key = 'state/shop.key'"))).ok();
+    let status = process.status();
+    assert!(status["withheld"].list().is_empty() && status["services"][1]["onion"] == onion);
+}
+
+#[test]
+fn source_addresses_may_change_but_are_dropped_only_with_direct_links() {
+    let from = |address: &str| hello().with(format!("turbo.source_addresses = ['{address}']"));
+    let place = configured(from("127.0.0.2"));
+    stop(&Process::start(&place));
+    stop(&from("127.0.0.3").start_offline_in(&place));
+    place.configure(hello());
+    assert_no_start(&place, &["source_addresses", "`direct_links = true`"]);
+    hello().with("direct_links = true").start_offline_in(&place);
+}
+
+#[test]
+fn a_node_whose_configuration_is_lost_does_not_publish_against_its_cluster() {
+    let node = hello().with(format!("cluster.listen = '{}'", kit::free_address()));
+    let process = node.with("cluster.enabled = true").start_offline();
+    let place = &process.place;
+    process.ask("cluster init");
+    process.wait_until("the membership is stored", 90, || place.has("state/cluster.json"));
+    place.configure(hello());
+    place.run("run --take-over").fails(78, &["[cluster]"]);
+    stop(&process);
+    let said = assert_no_start(place, &["[cluster]"]);
+    place.shell(said.split('`').nth(1).expect("the refusal advises a command"));
+    assert!(Process::start(place).status()["cluster"].is_null());
+}
+
+#[test]
+fn a_backend_stays_out_over_a_kill_and_a_rename_until_it_is_ready() {
+    let (_listener, backend) = listener();
+    let config = || hello().backends([&backend]);
+    let process = config().start_offline();
+    process.ask(["backend", "maintenance", &backend]);
+    process.kill();
+    let process = config().service(RENAMED).start_offline_in(&process.place);
+    assert_eq!(process.main()["backends"][0]["state"], "maintenance");
+    process.wait_for_log("a backend of port 80 gets no new stream", 90);
+    process.ask(["backend", "ready", &backend]);
+    process.kill();
+    let process = config().start_offline_in(&process.place);
+    assert_eq!(process.main()["backends"][0]["state"], "up");
+}
+
+#[test]
+fn a_sealed_key_does_not_become_plain_in_silence() {
+    let place = configured(hello().service("key = 'sealed.key'").set("vault.unlock", "wait"));
+    place.new_key("plain.key");
+    place.rustbalance(format!("key seal plain.key sealed.key --recipient {RECIPIENT}")).ok();
+    stop(&Process::start(&place));
+    let process = hello().service("key = 'plain.key'").start_offline_in(&place);
+    assert_has(process.main()["reason"].text(), &["was sealed", "`rustbalance vault seal`"]);
+    process.wait_for_log("was sealed, and is now plain", 90);
 }

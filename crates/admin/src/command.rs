@@ -135,6 +135,8 @@ pub struct ReloadAnswer {
     pub problems: Vec<String>,
     /// Whether the same file may succeed later.
     pub is_transient: bool,
+    /// The services that stay withheld although the reload has succeeded, with the reasons.
+    pub withheld: Vec<String>,
 }
 
 /// A request for a *probe*: a visit to an onion service, over the process's own links.

@@ -24,8 +24,7 @@ use crate::status::backend_table;
         rustbalance backend drain --wait 127.0.0.1:8080   and wait for their end\n  \
         rustbalance backend maintenance unix:/run/app.sock   no health checks either\n  \
         rustbalance backend ready 127.0.0.1:8080       as before\n\n\
-        A backend keeps this state until the next command or the end of the process, also over a \
-        reload.")]
+        A backend keeps this state until the next command, also over a restart.")]
 pub(crate) struct BackendArgs {
     /// The subcommand.
     #[command(subcommand)]

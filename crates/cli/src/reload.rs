@@ -18,7 +18,7 @@ use crate::{configuration, target};
 pub(crate) const LONG: &str = "Apply a changed configuration to the running service.\n\n\
     The process reads its file again, as at SIGHUP. The command prints what was applied, and what \
     needs a restart. If the file is wrong, the service stays as it is, and the command prints each \
-    mistake and exits with 78.";
+    mistake and exits with 78. It exits with 1 if a service stays withheld.";
 
 /// Arguments of `reload`.
 #[derive(Debug, Args)]
@@ -64,6 +64,10 @@ fn print(answer: &ReloadAnswer) -> ExitCode {
     }
     if answer.applied.is_empty() {
         print_stdout("no setting was applied; keys and authorized clients were read again\n");
+    }
+    if !answer.withheld.is_empty() {
+        let reasons = answer.withheld.join("\n");
+        return fail(EXIT_FAILED, format!("not every service is served:\n{reasons}"));
     }
     ExitCode::SUCCESS
 }
@@ -112,6 +116,7 @@ impl Reloader<'_> {
         let keys = restart::applied(&self.in_force, &config).into_iter();
         answer.applied.extend(keys.filter(|key| !changes.deferred.contains(key)));
         answer.notices.extend(config.warnings.iter().map(|text| format!("warning: {text}")));
+        answer.withheld = running.full_status().withheld.iter().map(ToString::to_string).collect();
         self.in_force = config;
         Ok(())
     }
@@ -144,8 +149,9 @@ fn service_changes(changes: &Changes, old: &FullConfig, new: &FullConfig) -> Vec
             ports,
             hostname_file,
             intro_instances,
-            // This follows from keys of the process.
+            // These follow from keys of the process.
             link_route: _,
+            has_direct_links: _,
         } = service;
         let name = &settings.name;
         let before = old.services.iter().find(|before| before.settings.name == *name);

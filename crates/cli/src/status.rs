@@ -72,6 +72,7 @@ fn format_readiness(status: &FullStatus) -> String {
         return "ready\n".to_owned();
     }
     let mut text = cluster_problems(status);
+    text.extend(status.withheld.iter().map(|service| format!("{service}\n")));
     for service in &status.services {
         let serving = &service.serving;
         if service.added || serving.serves() {

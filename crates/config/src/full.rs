@@ -60,7 +60,7 @@ pub struct FullConfig {
     pub cluster: ClusterConfig,
     /// The table `[arti]`, with arti's own configuration. The Tor stack checks it when it starts.
     pub arti: toml::Table,
-    /// `direct_links`: an address that was served through a proxy may be served without one.
+    /// `direct_links`: an address may be served without its earlier proxy or source addresses.
     pub has_direct_links: bool,
     /// The admin socket, the dashboard and the metrics.
     pub admin: AdminConfig,
@@ -102,11 +102,12 @@ impl FullConfig {
         service.settings.single_onion.clone_from(&self.single_onion);
         service.link_route = if has_proxy(&self.arti) {
             LinkRoute::Proxy
-        } else if self.has_direct_links {
-            LinkRoute::DeclaredDirect
-        } else {
+        } else if self.turbo.source_addresses.is_empty() {
             LinkRoute::Direct
+        } else {
+            LinkRoute::SourceAddresses
         };
+        service.has_direct_links = self.has_direct_links;
     }
 }
 
@@ -170,8 +171,9 @@ mod tests {
     fn every_service_knows_the_route_of_the_links() {
         let plain = with_files([None, None]);
         let proxy = toml::toml! { channel.outbound_proxy = "socks5://127.0.0.1:1080" };
+        let sources = toml::toml! { source_addresses = ["127.0.0.2"] };
         for (builder, route) in [
-            (plain.clone().set("direct_links", true), LinkRoute::DeclaredDirect),
+            (plain.clone().set("turbo", sources), LinkRoute::SourceAddresses),
             (plain.clone().arti(proxy), LinkRoute::Proxy),
             (plain, LinkRoute::Direct),
         ] {

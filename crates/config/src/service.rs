@@ -31,15 +31,18 @@ pub struct ServiceConfig {
     pub intro_instances: Option<u16>,
     /// How the process reaches relays. The state directory remembers that for each address.
     pub link_route: LinkRoute,
+    /// `direct_links`: the route may hide the machine less than an earlier one of the address.
+    pub has_direct_links: bool,
 }
 
-/// How the links to relays leave the machine.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// How the links to relays leave the machine. A later route hides more of it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LinkRoute {
-    /// Directly. An address that was served through a proxy is refused.
+    /// From the address that the kernel chooses.
+    #[default]
     Direct,
-    /// Directly, also for an address that was served through a proxy (`direct_links`).
-    DeclaredDirect,
+    /// From `[turbo] source_addresses`, which may be a tunnel's.
+    SourceAddresses,
     /// Through `[arti.channel] outbound_proxy`.
     Proxy,
 }
@@ -58,6 +61,7 @@ impl ServiceConfig {
             hostname_file: None,
             intro_instances: None,
             link_route: LinkRoute::Direct,
+            has_direct_links: false,
         }
     }
 

@@ -7,10 +7,10 @@
 use std::sync::MutexGuard;
 
 use rustbalance_admin::{AdminError, AdminErrorKind};
-use rustbalance_onion::publish::revision::RevisionError;
 use rustbalance_types::sync::Mutex;
 
 use crate::run_command::ChangeKind;
+use crate::services::registry::MakeError;
 
 /// Why the set of services was not changed.
 #[derive(Debug, thiserror::Error)]
@@ -24,9 +24,9 @@ pub enum ChangeError {
     /// The change would remove every service.
     #[error("no service would be left")]
     NoService,
-    /// The revision counters of a new service cannot be read.
+    /// A new service cannot be made.
     #[error(transparent)]
-    Revisions(#[from] RevisionError),
+    Service(#[from] MakeError),
 }
 
 impl From<ChangeError> for AdminError {
@@ -34,7 +34,7 @@ impl From<ChangeError> for AdminError {
         let kind = match error {
             ChangeError::Ending | ChangeError::HandingOver => AdminErrorKind::Busy,
             ChangeError::NoService => AdminErrorKind::Config,
-            ChangeError::Revisions(_) => AdminErrorKind::Write,
+            ChangeError::Service(_) => AdminErrorKind::Write,
         };
         AdminError::new(kind, error)
     }

@@ -109,7 +109,7 @@ impl CommandRunner {
             AdminCommand::Turbo(command, reply) => reply.send(turbo.command(command)),
             AdminCommand::Swap(request, reply) => reply.send(hydra.swap(registry, &request)),
             AdminCommand::Backend(request, reply) => {
-                reply.send(traffic.without_stall(|traffic| traffic.backend(request)).await);
+                reply.send(blocking(traffic, |traffic| traffic.backend(request)).await);
             }
             AdminCommand::Admission(request, reply) => {
                 reply.send(blocking(traffic, |traffic| traffic.admission(request)).await);

@@ -23,7 +23,6 @@ use std::time::Duration;
 
 use crate::keys::vault::on_own_thread;
 use crate::network::{link_ports, outages};
-use crate::run_command::ChangeKind;
 use crate::services::clients;
 use crate::services::registry::ServiceShared;
 use futures::FutureExt as _;
@@ -363,9 +362,9 @@ async fn watch_deadlines(components: Components) {
 }
 
 /// Repeat the writes of the commands that hold in memory only: a wipe, or a client's removal. Also
-/// repeat that of the record of served addresses.
+/// keep the records of the addresses up to date.
 async fn repeat_failed_writes(components: Components) {
-    let Components { registry, vault, change_lock, .. } = &components;
+    let Components { registry, recorder, vault, change_lock, .. } = &components;
     loop {
         // A thread that cannot be started is tried again too.
         if vault.has_files_left() {
@@ -377,15 +376,9 @@ async fn repeat_failed_writes(components: Components) {
             let lock = Arc::clone(change_lock);
             let _ = on_own_thread(move || clients::store_again(&registry, &lock)).await;
         }
-        if !registry.are_recorded() {
-            let registry = Arc::clone(registry);
-            let lock = Arc::clone(change_lock);
-            let record = move || {
-                if let Ok(_guard) = lock.begin_change(ChangeKind::Clients) {
-                    registry.record_again();
-                }
-            };
-            let _ = on_own_thread(record).await;
+        if !recorder.is_written() {
+            let recorder = Arc::clone(recorder);
+            let _ = on_own_thread(move || recorder.write()).await;
         }
         runtime::sleep_aligned(Duration::from_millis(limits::WRITE_RETRY_MS)).await;
     }

@@ -23,7 +23,6 @@ use crate::error::{Error, ErrorKind};
 use crate::keys::provided_keys::provide_keys;
 use crate::keys::vault::SealedKeysContext;
 use crate::lifecycle::start::{self, ProgramInputs, start_error};
-use crate::lifecycle::upgrade;
 use crate::lifecycle::wanted_services::wanted_services;
 use crate::notice::Notice;
 use crate::preflight::state_files::full_disk_warning;
@@ -149,7 +148,9 @@ impl Launch {
     ///
     /// Returns before anything is published: await [`Running::ready`] for that. A service
     /// without a key gets a new one, unless the configuration names the key's file or the machine
-    /// is a member of a cluster. `notify` receives each [`Notice`] before this returns.
+    /// is a member of a cluster. A service that would lose its address or a protection is withheld
+    /// with a warning, unless no other is left. `notify` receives each [`Notice`] before this
+    /// returns.
     ///
     /// Blocks while it reads files, and for about a second for each sealed key. In async code, call
     /// it through `tokio::task::spawn_blocking`.
@@ -177,9 +178,10 @@ impl Launch {
         let old = predecessor.as_ref();
         let (state_dir, resources) = start::open_state_dir(&config, resources, old)?;
         unlocker.store_placeholders().map_err(|error| Error::from_cause(ErrorKind::Key, error))?;
-        let old_services = old.map(upgrade::served_by);
         let sealed_keys = SealedKeysContext { unlocker, served: Vec::new() };
-        let wanted = wanted_services(&config, keys, &sealed_keys, old_services, &mut notify)?;
+        let wanted = wanted_services(&config, keys, &sealed_keys, old.is_some(), &mut notify)?;
+        let withheld = wanted.comparison.withheld.iter().map(ToString::to_string);
+        withheld.map(Notice::Warning).for_each(&mut notify);
         let process = start::prepare(config, resources, state_dir, program, wanted, old)?;
         Running::spawn(process, predecessor, reloads).map_err(start_error)
     }

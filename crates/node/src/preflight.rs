@@ -9,7 +9,7 @@
 //!
 //! 1. the `[arti]` tables, OpenSSL, and the handlers (backends inside an embedding program)
 //! 2. the state directory, its permissions and its files
-//! 3. the services' keys
+//! 3. the services' keys, and the records of their addresses
 //! 4. the files of the C tor daemons
 //! 5. whether another process already runs the service
 //! 6. the source addresses of links to relays, and the addresses of `[[listen]]` sockets
@@ -19,39 +19,33 @@ pub(crate) mod admin_sockets;
 #[cfg(not(feature = "admin"))]
 #[path = "preflight/no_admin_sockets.rs"]
 pub(crate) mod admin_sockets;
+pub(crate) mod keys;
 mod network;
 pub mod state_files;
 
-use std::collections::HashMap;
 use std::io;
 use std::path::Path;
 
-use crate::keys::vault::{address_file, address_of, source};
-use crate::services::clients;
-use crate::services::registry::revisions_file;
-use crate::services::served::{self, ServedAddresses};
+use crate::keys::vault::source;
 use crate::{cluster, daemons};
-use rustbalance_config::{
-    CircuitEngine, DASHBOARD_SERVICE, FullConfig, ServiceConfig, password_problems, trust_group,
-    workload,
-};
+use rustbalance_config::{CircuitEngine, FullConfig, password_problems, trust_group, workload};
 use rustbalance_host::sizing::turbo_options;
 use rustbalance_link::stream::check_source;
-use rustbalance_onion::service::clients::ClientList;
 use rustbalance_proxy::handler::Handlers;
 use rustbalance_proxy::listener::ClientListener;
 use rustbalance_proxy::passed::{PassedSocket, PassedSockets};
 use rustbalance_tor::{ArtiSettings, NativeCircuits, stored_files};
 use rustbalance_types::state_dir::StateDir;
-use rustbalance_vault::authorized_clients::AuthorizedClients;
 use rustbalance_vault::config::Unlock;
 use rustbalance_vault::unlock::{Found, KeySource, Unlocker, is_in_memory, opener};
-use rustbalance_vault::{KeyError, Protection, memory};
+use rustbalance_vault::{Protection, memory};
 
+pub use self::keys::existing_keys;
+use self::keys::{CheckedKeys, MayWithhold, check_keys};
 pub use self::network::{address_warnings, missing_protocols, proxy_result, route_warning};
 use crate::control_socket;
 use crate::error::{Cause, Error, ErrorKind};
-use crate::preflight::state_files::{FileProblems, full_disk_warning, is_disk_full};
+use crate::preflight::state_files::{FileProblems, is_disk_full};
 use crate::services::handlers::missing_handlers;
 
 /// How long a problem lasts.
@@ -80,8 +74,7 @@ pub struct StartProblem {
 /// The settings and keys that the checks have read, for the start to use.
 pub(crate) struct CheckedInputs {
     pub(crate) arti: ArtiSettings,
-    /// The keys of each service; `None` for a service that has no key yet.
-    pub(crate) keys: Vec<Option<Found>>,
+    pub(crate) keys: CheckedKeys,
 }
 
 /// The start that the checks are for.
@@ -231,7 +224,7 @@ fn find_problems(
             let add = |found: Vec<StartProblem>| {
                 problems.0.extend(found.into_iter().map(|problem| (problem, None)));
             };
-            existing_keys(config, unlocker).map_err(add).ok()
+            check_start_keys(config, unlocker, start_kind).map_err(add).ok()
         }
         Err(error) => {
             let lasts = if is_disk_full(&error) { Lasts::ForNow } else { Lasts::Always };
@@ -266,6 +259,22 @@ fn find_problems(
     }
     let inputs = arti.zip(keys).map(|(arti, keys)| CheckedInputs { arti, keys });
     (problems, inputs)
+}
+
+/// Checks the keys, beside those of the process that an upgrade or a trial may find.
+fn check_start_keys(
+    config: &FullConfig,
+    unlocker: &Unlocker,
+    start_kind: StartKind,
+) -> Result<CheckedKeys, Vec<StartProblem>> {
+    let is_normal = start_kind == StartKind::Normal;
+    let running = if is_normal { None } else { admin_sockets::running_services(config) };
+    let may_withhold = match (start_kind, &running) {
+        (StartKind::Trial, running) => MayWithhold::None(running.as_ref()),
+        (_, Some(running)) => MayWithhold::AsBefore(running),
+        (_, None) => MayWithhold::AllButOne,
+    };
+    check_keys(config, unlocker, may_withhold)
 }
 
 /// Collects the problems that the checks find, each with the error that it was made from, if any.
@@ -406,151 +415,4 @@ pub(crate) fn unused_socket_warnings(sockets: &PassedSockets, config: &FullConfi
         )
     };
     sockets.unused(&config.listens).map(warning).collect()
-}
-
-/// Read the services' existing keys with `unlocker`; the result has `None` for a service without a
-/// key. A key file whose path is in the configuration has to exist. Any other key is generated at
-/// the first start, except on a member of a cluster. Nothing is written.
-///
-/// # Errors
-/// One problem for each key that cannot be used, that two services share, or that is missing
-/// although its service had a key before. Also one problem for each address that would lose a
-/// protection.
-pub fn existing_keys(
-    config: &FullConfig,
-    unlocker: &Unlocker,
-) -> Result<Vec<Option<Found>>, Vec<StartProblem>> {
-    let record = ServedAddresses::load(&config.state_dir)
-        .map_err(|text| vec![StartProblem { what: STATE_DIR, text, lasts: Lasts::Always }])?;
-    let mut errors = Vec::new();
-    let mut keys = Vec::new();
-    let mut service_by_address = HashMap::new();
-    for service in &config.services {
-        let mut fail = |lasts: Lasts, text: String| {
-            let text = format!("service {:?}: {text}", service.settings.name);
-            errors.push(StartProblem { what: KEY, text, lasts });
-        };
-        let source = source(config, service);
-        if let Some(text) = privacy_problem(config, service, source.path()) {
-            fail(Lasts::Always, text);
-            continue;
-        }
-        clients::problems(config, service).into_iter().for_each(|text| fail(Lasts::Always, text));
-        match unlocker.load(&source) {
-            Ok(found) => {
-                if let Some(text) = lost_protection(config, &record, service, &found) {
-                    errors.push(StartProblem { what: KEY, text, lasts: Lasts::Always });
-                    continue;
-                }
-                let address = match &found {
-                    Found::Keys(keys) => Some(keys.onion_address()),
-                    Found::Sealed(_) => None,
-                };
-                let name = &service.settings.name;
-                if let Some(other) =
-                    address.and_then(|address| service_by_address.insert(address, name))
-                {
-                    let text = format!(
-                        "its key is the one of service {other:?}; give each service a key of its \
-                         own"
-                    );
-                    fail(Lasts::Always, text);
-                }
-                if service.settings.remotes.iter().any(|remote| Some(remote.address) == address) {
-                    let text = "a [[service.remote]] has the address of the service itself; name \
-                                the instance's own, from the file `hostname` of its \
-                                HiddenServiceDir";
-                    fail(Lasts::Always, text.to_owned());
-                }
-                keys.push(Some(found));
-            }
-            Err(KeyError::Missing { .. }) if service.key_path.is_none() => {
-                match lost_key_problem(config, service).or_else(|| unasked_key(config, service)) {
-                    Some(text) => fail(Lasts::Always, text),
-                    None if needs_room(config, service) => {
-                        let path = source.path().display();
-                        let text = format!("the disk is full, so {path} cannot be made; make room");
-                        fail(Lasts::ForNow, text);
-                    }
-                    None => keys.push(None),
-                }
-            }
-            Err(error) if error.is_locked() => fail(Lasts::ForNow, error.to_string()),
-            Err(error) => fail(Lasts::Always, error.to_string()),
-        }
-    }
-    if errors.is_empty() { Ok(keys) } else { Err(errors) }
-}
-
-/// Returns an error message if the address of the keys that were `found` would lose a protection.
-fn lost_protection(
-    config: &FullConfig,
-    record: &ServedAddresses,
-    service: &ServiceConfig,
-    found: &Found,
-) -> Option<String> {
-    let onion = address_of(config, service, found)?.to_string();
-    record.refusal(&config.state_dir, service, &onion)
-}
-
-/// Whether a service without a key needs a new one, for which the disk has no room.
-fn needs_room(config: &FullConfig, service: &ServiceConfig) -> bool {
-    !service.has_clusters_key && full_disk_warning(&config.state_dir).is_some()
-}
-
-/// Returns an error message if a service would become public without `public = true`, although
-/// files of C tor or of an earlier release show that it had clients. [`served`] knows of neither.
-fn privacy_problem(config: &FullConfig, service: &ServiceConfig, key: &Path) -> Option<String> {
-    if service.is_declared_public || service.settings.clients_directory.is_some() {
-        return None;
-    }
-    if ClientList::path(&config.state_dir, &service.settings.name).exists() {
-        return Some(served::WAS_PRIVATE.to_owned());
-    }
-    let clients = AuthorizedClients::find_next_to(key)?;
-    Some(format!(
-        "{clients}, and RustBalance would serve everybody who knows the address: in \
-         [service.clients], name authorized_clients as `directory`, or write `public = true`"
-    ))
-}
-
-/// Returns an error message if a member of a cluster would make a key. Each node would make another
-/// one, and none of them sealed. Only the dashboard has an address on each node.
-fn unasked_key(config: &FullConfig, service: &ServiceConfig) -> Option<String> {
-    let makes_key = !service.has_clusters_key && service.settings.name != DASHBOARD_SERVICE;
-    (makes_key && cluster::is_member(config)).then(|| {
-        format!(
-            "it has no key, and a member of a cluster makes none: write key = \"cluster\" to get \
-             it from another node; for a new address, run `rustbalance key new {}` on one node",
-            config.key_file(service).display()
-        )
-    })
-}
-
-/// Returns an error message if a service has no key although the state directory shows that it had
-/// an address. A new key would change that address.
-fn lost_key_problem(config: &FullConfig, service: &ServiceConfig) -> Option<String> {
-    // No key is made for this service: another node sends the existing key.
-    if service.has_clusters_key {
-        return None;
-    }
-    let credentials_file = config.clusters_credentials_file(service);
-    if credentials_file.exists() {
-        return Some(format!(
-            "it has no key, but credentials that came from a cluster, and a new key would be \
-             another address: write credentials = {credentials_file:?}, or remove that file"
-        ));
-    }
-    let state_dir = &config.state_dir;
-    let name = &service.settings.name;
-    // Either of these files shows that the service has had an address.
-    let traces = [revisions_file(state_dir, name), address_file(state_dir, name)];
-    let trace = traces.iter().find(|trace| trace.exists())?;
-    Some(format!(
-        "its key file {key} is gone, and {trace} shows that it has had an address; put the key \
-         back, or name its file with `key`; or make a new key, which is a new onion address: \
-         `rustbalance key new {key}`",
-        key = config.key_file(service).display(),
-        trace = trace.display()
-    ))
 }

@@ -7,7 +7,7 @@
 //! | `clients` | their authorized clients |
 //! | `frontend` | what is refused for an instance of an OnionBalance |
 //! | `counts`, `visits` | the sums of their counters, which outlast a reload |
-//! | `served`, `hostname_files` | each address's past protections; the files with addresses |
+//! | `served`, `hostname_files` | the record of each address; the files with addresses |
 //! | `handlers` | backends in the program |
 //! | `test_circuits` | the circuits of a program's test |
 

@@ -81,6 +81,7 @@ pub(crate) fn full_status(components: &Components) -> FullStatus {
     status.bottleneck = components.bottleneck.status();
     links::add_links(&mut status, &cores.group.links(), stacks, now);
 
+    status.withheld = components.recorder.withheld();
     status.cluster = components.cluster.status();
     let missing_nodes = status.cluster.as_ref().and_then(ClusterStatus::missing_nodes);
     for (shared, counts) in &served {
@@ -275,7 +276,8 @@ fn service_status(
     let publisher = shared.publisher.borrow().clone();
     let answer = serving::of_service(components, shared);
     let (state, reason) = service_state(components, shared, &answer, missing_nodes);
-    let reasons = reason.into_iter().chain(shared.warning.map(str::to_owned));
+    let warnings = shared.warning.into_iter().chain(components.recorder.warning(shared));
+    let reasons = reason.into_iter().chain(warnings.map(str::to_owned));
     let reason = reasons.reduce(|reason, warning| format!("{reason}; {warning}"));
     let InstanceCounts { published, wanted } = InstanceCounts::of(&shared.service, &publisher);
     // Also count the instances of nodes that are selected, but do not answer.

@@ -18,6 +18,7 @@
 //! | [`Stacks`] | arti's managers, and their circuit rate limit | their own core; `lifecycle` |
 //! | [`Bootstrap`] | the progress of the directory download | control core |
 //! | [`ServiceRegistry`] | the running services | `start`, `reload`; control core |
+//! | [`Recorder`] | the withheld services; the addresses' records | `start`, `reload`; control core |
 //! | [`AddedServices`] | the services added at run time | `Running`; admin handler; control port |
 //! | [`Instances`] | every service's instances in this process | `start`; `Turbo` |
 //! | [`ChangeLock`] | the right to change services | each change; `lifecycle` gives its rule |
@@ -43,6 +44,7 @@ use crate::network::stacks::Stacks;
 use crate::run_command::RunCommand;
 use crate::services::hostname_files::HostnameFiles;
 use crate::services::registry::ServiceRegistry;
+use crate::services::served::recorder::Recorder;
 use crate::traffic::listeners::Listeners;
 use crate::turbo::Turbo;
 use rustbalance_config::FullConfig;
@@ -65,6 +67,7 @@ pub(crate) struct Components {
     pub(crate) stacks: Arc<Stacks>,
     pub(crate) bootstrap: Arc<Bootstrap>,
     pub(crate) registry: Arc<ServiceRegistry>,
+    pub(crate) recorder: Arc<Recorder>,
     pub(crate) added: Arc<AddedServices>,
     pub(crate) instances: Arc<Instances>,
     pub(crate) vault: Arc<Vault>,

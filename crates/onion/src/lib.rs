@@ -76,7 +76,7 @@ pub use self::instance_table::external_instance::{
 };
 pub use self::instance_table::{InstanceEntry, IntroInstances, OwnPoints, Stage};
 pub use self::instance_task::InstanceTask;
-pub use self::intro_point::store::erase_unused_points;
+pub use self::intro_point::store::{erase_unused_points, has_stored_points};
 pub use self::open_circuits::CircuitUsage;
 pub use self::publish::publisher::{Publisher, PublisherOptions};
 pub use self::rendezvous::session::{ServeStream, SessionStream};

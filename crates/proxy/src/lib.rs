@@ -103,7 +103,7 @@ use self::port::{Choice, Port, PortBackend, StreamNeeds};
 use self::queue::{QueueEntry, QueueLane};
 use self::reach::{Reach, SocketKind};
 pub use self::settings::ProxySettings;
-use self::status::BackendCommand;
+use self::status::{BackendCommand, TakenOutBackend};
 use self::waiting_client::{WaitingClient, refuse_or_close};
 use crate::buffers::Buffer;
 
@@ -201,6 +201,22 @@ impl ServiceProxy {
             }
         }
         found
+    }
+
+    /// Returns the backends whose last command was not [`BackendCommand::Ready`].
+    pub fn taken_out(&self) -> Vec<TakenOutBackend> {
+        let mut taken_out = Vec::new();
+        for range in self.ports().iter() {
+            for PortBackend { backend, .. } in &range.backends {
+                let command = backend.command();
+                if command != BackendCommand::Ready {
+                    let address = backend.address.to_string();
+                    let port = range.config.virtual_first;
+                    taken_out.push(TakenOutBackend { address, port, command });
+                }
+            }
+        }
+        taken_out
     }
 
     fn command_backend(&self, entry: &PortBackend, command: BackendCommand) {

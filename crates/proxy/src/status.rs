@@ -16,6 +16,17 @@ pub enum BackendCommand {
     Maintenance,
 }
 
+/// A backend that the operator has drained or put into maintenance, as it is stored.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TakenOutBackend {
+    /// The address, as in the configuration.
+    pub address: String,
+    /// The first virtual port of its range.
+    pub port: u16,
+    /// The operator's last command.
+    pub command: BackendCommand,
+}
+
 impl BackendCommand {
     /// Describes a backend's state after the command, as the rest of a sentence about the backend.
     pub fn effect(self) -> &'static str {

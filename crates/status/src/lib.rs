@@ -44,6 +44,7 @@ mod serving;
 pub mod testing;
 pub mod view;
 pub mod warnings;
+mod withheld;
 
 pub use self::bottleneck::{Bottleneck, BottleneckStatus};
 pub use self::capacity::{CapacityLimit, CapacityStatus};
@@ -65,3 +66,4 @@ pub use self::roulette::{RouletteLevel, RouletteState, RouletteStatus};
 pub use self::selection::{SelectionEvent, SelectionEventKind, SelectionReason};
 pub use self::service::{AdmissionLimits, ClientsStatus, PowStatus, ServiceState, ServiceStatus};
 pub use self::serving::{PortServingStatus, ServingLevel, ServingStatus, ServingStep};
+pub use self::withheld::WithheldService;

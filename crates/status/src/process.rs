@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     BottleneckStatus, CapacityStatus, ClusterStatus, ConsensusStatus, LinkStatus, ListenStatus,
-    NetworkStatus, ReloadStatus, ServiceStatus, ServingStatus,
+    NetworkStatus, ReloadStatus, ServiceStatus, ServingStatus, WithheldService,
 };
 
 /// A snapshot of the whole process, from `Running::full_status`. Its JSON form is what `rustbalance
@@ -68,6 +68,10 @@ pub struct FullStatus {
     pub daemons: Vec<DaemonStatus>,
     /// Services, in the order of the configuration.
     pub services: Vec<ServiceStatus>,
+    /// The configured services that are not served, because they would lose their address or one
+    /// of its protections.
+    #[serde(default)]
+    pub withheld: Vec<WithheldService>,
     /// Listeners for connections that other programs, such as C tor, forward.
     pub listens: Vec<ListenStatus>,
     /// The cluster, as this node knows it; `None` if this process is not a cluster node.

@@ -1,4 +1,4 @@
-//! Sentences on what needs the operator although no service has failed for it. `status`, `top`, the
+//! Sentences on what needs the operator although no running service has failed for it. `status`, `top`, the
 //! dashboard and `doctor` show them.
 
 use crate::FullStatus;
@@ -25,5 +25,6 @@ pub fn of_process(status: &FullStatus) -> Vec<String> {
     });
     let keys = status.cluster.iter().flat_map(|cluster| cluster.key_warnings.iter().cloned());
     let own = [files, protocols, restarted, lost].into_iter().flatten();
-    own.chain(keys).chain(status.reload.warnings()).collect()
+    let withheld = status.withheld.iter().map(ToString::to_string);
+    withheld.chain(own).chain(keys).chain(status.reload.warnings()).collect()
 }

@@ -97,6 +97,7 @@ pub(super) fn check_service(raw: &RawService, checker: &mut Checker<'_>) -> Opti
         hostname_file: raw.hostname_file.as_ref().map(|entry| checker.path(entry)),
         intro_instances: intro_instances.map(|at| checker.number(Some(at), 1..=INSTANCES_MAX, 1)),
         link_route: LinkRoute::Direct,
+        has_direct_links: false,
         ports: check_ports(raw, checker)?,
     })
 }

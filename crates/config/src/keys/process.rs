@@ -69,8 +69,8 @@ table! {
         added_services_max: Number = number(ADDED_SERVICES_DEFAULT as u64), Reload,
             |config| config.added_services_max as u64;
 
-        /// Allows serving an address without a proxy after it was served through `outbound_proxy`.
-        /// Its guards then see this machine's address.
+        /// Allows serving an address without the `outbound_proxy` or the `source_addresses` that it
+        /// has had. Its guards then see this machine's address.
         ///
         /// See [Proxies](docs/tasks/network.md#proxies).
         direct_links: Switch = switch(false), Reload, |config| config.has_direct_links;

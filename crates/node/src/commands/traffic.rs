@@ -15,6 +15,7 @@ use crate::lifecycle::context::ProcessContext;
 use crate::lifecycle::upgrade::OldProcess;
 use crate::limits;
 use crate::services::registry::ServiceRegistry;
+use crate::services::served::recorder::Recorder;
 use crate::traffic::listeners::Listeners;
 use crate::traffic::{admission, backends, circuits};
 
@@ -23,6 +24,7 @@ pub(crate) struct TrafficCommands {
     registry: Arc<ServiceRegistry>,
     listeners: Arc<Listeners>,
     change_lock: Arc<ChangeLock>,
+    recorder: Arc<Recorder>,
     lifecycle: Lifecycle,
     /// Weak, since the connection has to close with the control core.
     old_process: Weak<OldProcess>,
@@ -43,12 +45,14 @@ impl TrafficCommands {
             registry: Arc::clone(&process.components.registry),
             listeners: Arc::clone(&process.components.listeners),
             change_lock: Arc::clone(&process.components.change_lock),
+            recorder: Arc::clone(&process.components.recorder),
             lifecycle: process.lifecycle.clone(),
             old_process: old.map(Arc::downgrade).unwrap_or_default(),
         }
     }
 
     /// Gives a command to the backends of both processes; returns their number in this process.
+    /// Blocks until the command is on the disk.
     pub(super) fn backend(&self, request: BackendRequest) -> Result<usize, AdminError> {
         self.lifecycle.check_in_charge()?;
         let count = backends::command(&self.registry, &request);
@@ -57,6 +61,10 @@ impl TrafficCommands {
             return Err(AdminError::new(AdminErrorKind::NotFound, text));
         }
         self.forward(&Revocation::Backend(request));
+        self.recorder.write().map_err(|error| {
+            let text = format!("the command holds, but is NOT STORED for a restart yet: {error}");
+            AdminError::new(AdminErrorKind::NotStored, text)
+        })?;
         Ok(count)
     }
 
@@ -170,15 +178,21 @@ mod tests {
     use std::io::{BufRead as _, BufReader, Write as _};
     use std::os::unix::net::UnixListener;
 
-    use rustbalance_config::ServiceConfig;
+    use rustbalance_config::{ConfigBuilder, ServiceConfig};
     use rustbalance_proxy::passed::PassedSockets;
     use rustbalance_status::AdmissionLimits;
+    use rustbalance_vault::unlock::Unlocker;
+    use tokio::sync::watch;
 
-    use super::{AdmissionRequest, Arc, Lifecycle, Listeners, OldProcess, TrafficCommands};
+    use super::{
+        AdmissionRequest, Arc, Lifecycle, Listeners, OldProcess, Recorder, TrafficCommands,
+    };
     use crate::daemons::{DaemonOptions, Daemons};
+    use crate::keys::vault::Vault;
     use crate::lifecycle::machine::LifecycleMachine;
     use crate::lifecycle::steps::StepOutcome;
     use crate::services::registry::testing::{keys, registry, settings};
+    use crate::services::served::compare::Comparison;
 
     /// A thread plays the old process.
     #[test]
@@ -202,10 +216,19 @@ mod tests {
         registry.add(vec![service.expect("there are no counters yet")]);
         let daemons = Arc::new(Daemons::new(DaemonOptions::default(), &registry));
         let lifecycle = Lifecycle::new(LifecycleMachine::taking_over());
+        let change_lock = Arc::new(lifecycle.new_change_lock());
+        let vault =
+            Arc::new(Vault::new(Unlocker::closed(), Vec::new(), 0, &registry, &change_lock));
+        let config =
+            ConfigBuilder::new(directory.path()).build_full().expect("the defaults are valid");
+        let config = watch::channel(Arc::new(config)).1;
+        let recorder =
+            Recorder::new(&registry, &vault, &change_lock, config, Comparison::default());
         let commands = TrafficCommands {
             listeners: Arc::new(Listeners::new(1, PassedSockets::default(), &registry, &daemons)),
             registry,
-            change_lock: Arc::new(lifecycle.new_change_lock()),
+            change_lock,
+            recorder: Arc::new(recorder),
             lifecycle: lifecycle.clone(),
             old_process: Arc::downgrade(&old_process),
         };

@@ -44,10 +44,6 @@ pub(crate) fn find_predecessor(
     Ok(None)
 }
 
-pub(crate) fn served_by(predecessor: &Predecessor) -> &[String] {
-    match *predecessor {}
-}
-
 pub(crate) fn import_services(
     predecessor: &Predecessor,
     _: &FullConfig,

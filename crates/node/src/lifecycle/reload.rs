@@ -23,15 +23,17 @@ use rustbalance_config::{FullConfig, check_ports, restart, workload};
 use rustbalance_host::sizing::turbo_options;
 use rustbalance_proxy::config::PortConfig;
 use rustbalance_status::Engine;
-use rustbalance_vault::unlock::Found;
 
 use super::wanted_services::wanted_services;
 use crate::error::{Cause, Error, ErrorKind};
 use crate::notice::Notice;
-use crate::preflight::{address_warnings, existing_keys, unused_socket_warnings};
+use crate::preflight::keys::{CheckedKeys, MayWithhold, check_keys};
+use crate::preflight::{address_warnings, unused_socket_warnings};
 use crate::services::added::invalid;
 use crate::services::clients::private_key_problems;
 use crate::services::handlers::missing_handlers;
+use crate::services::served::compare::RunningServices;
+use crate::status::full_status;
 use crate::wiring::Components;
 
 /// The changes that [`crate::Running::reconfigure`] has begun, by service name.
@@ -66,10 +68,11 @@ impl Components {
         let unlocker = self.vault.unlocker();
         // Encrypted key files are opened as the new `[vault] unlock` says.
         unlocker.follow(&config.vault.unlock);
-        let keys = existing_keys(config, unlocker).map_err(|problems| {
+        let running = RunningServices::of(&full_status(self));
+        let keys = check_keys(config, unlocker, MayWithhold::AsBefore(&running));
+        let keys = keys.map_err(|problems| {
             Error::new(ErrorKind::Key, problems.into_iter().map(|problem| problem.text).collect())
         })?;
-        self.check_addresses(config, &keys)?;
         let mut notices = Vec::new();
         let result = self.apply_locked(config, keys, lock_count, |notice| notices.push(notice));
         // `notify` is called only after the change lock is released, since it may request another
@@ -115,14 +118,14 @@ impl Components {
     fn apply_locked(
         &self,
         config: &FullConfig,
-        keys: Vec<Option<Found>>,
+        keys: CheckedKeys,
         lock_count: u64,
         mut notify: impl FnMut(Notice),
     ) -> Result<Changes, Error> {
         let Components { registry, listeners, change_lock, added, turbo, .. } = self;
         let _one_at_a_time = change_lock.begin().map_err(change_error)?;
         let served = self.registry.configured_names();
-        let mut keyless = config.services.iter().zip(&keys).filter(|(_, keys)| keys.is_none());
+        let mut keyless = config.services.iter().zip(&keys.keys).filter(|(_, keys)| keys.is_none());
         if keyless.any(|(service, _)| served.contains(&service.settings.name)) {
             // The keys have arrived from another node since the files were read.
             let text = "a service's keys have just arrived from another node: try again";
@@ -135,7 +138,7 @@ impl Components {
         }
         let unlocker = self.vault.unlocker();
         let sealed_keys = SealedKeysContext { unlocker, served: registry.configured() };
-        let wanted = wanted_services(config, keys, &sealed_keys, None, &mut notify)?;
+        let wanted = wanted_services(config, keys, &sealed_keys, false, &mut notify)?;
         let is_none_left = wanted.is_empty() && added.list().is_empty();
         if is_none_left && (!served.is_empty() || config.cluster.enabled) {
             return Err(change_error(ChangeError::NoService));
@@ -152,6 +155,7 @@ impl Components {
         self.vault.reconfigure(config);
         self.hydra.configure(config.hydra);
         drop(lock_count_guard);
+        self.recorder.reconfigure(wanted.comparison);
         // `turbo` changes the number of instances at run time. Its engine is the kind of instance
         // whose number it changes: in-process instances, or C tor daemons (`Engine::Ctor`).
         let options = turbo_options(&workload(config));
@@ -188,7 +192,7 @@ fn change_error(error: ChangeError) -> Error {
     let kind = match error {
         ChangeError::NoService => return Error::from_cause(ErrorKind::Config, error),
         ChangeError::Ending | ChangeError::HandingOver => ErrorKind::Busy,
-        ChangeError::Revisions(_) => ErrorKind::StateDir,
+        ChangeError::Service(_) => ErrorKind::StateDir,
     };
     Error::from_cause(kind, error).transient()
 }

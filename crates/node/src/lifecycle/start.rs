@@ -18,7 +18,9 @@ use crate::keys::vault::{Vault, sources};
 use crate::memory::{Memory, MemoryBudget};
 use crate::network::link_ports;
 use crate::network::stacks::Stacks;
-use crate::services::registry::{Common, KeyedService, ServiceRegistry};
+use crate::services::registry::{Common, KeyedService, MakeError, ServiceRegistry};
+use crate::services::served::files;
+use crate::services::served::recorder::Recorder;
 use crate::traffic::listeners::Listeners;
 use crate::turbo::Turbo;
 use futures::FutureExt as _;
@@ -27,7 +29,6 @@ use rustbalance_config::FullConfig;
 use rustbalance_host::sizing::choice;
 use rustbalance_link::CoreGroup;
 use rustbalance_onion::Instances;
-use rustbalance_onion::publish::revision::RevisionError;
 use rustbalance_proxy::handler::Handlers;
 use rustbalance_proxy::listener::ListenerError;
 use rustbalance_proxy::passed::PassedSockets;
@@ -78,9 +79,9 @@ pub(crate) enum StartError {
     /// The state directory cannot be used.
     #[error(transparent)]
     StateDir(#[from] StateDirError),
-    /// A service's revision counters cannot be read.
+    /// A service cannot be made.
     #[error(transparent)]
-    Revisions(#[from] RevisionError),
+    Service(#[from] MakeError),
     /// No service was configured.
     #[error("no service is configured; add a [[service]] or name a --backend")]
     NoService,
@@ -164,6 +165,10 @@ pub(crate) fn prepare(
     }
     daemons::make_directories(state_dir.path(), 1..=resources.daemons.instances)
         .map_err(|text| start_error(StartError::Daemons(text)))?;
+    for KeyedService { config, keys } in wanted.keyed.iter().filter(|_| predecessor.is_none()) {
+        let onion = keys.onion_address().to_string();
+        files::name_after_service(state_dir.path(), &config.settings.name, &onion);
+    }
     let machine =
         predecessor.map_or_else(LifecycleMachine::new, |_| LifecycleMachine::taking_over());
     let lifecycle = Lifecycle::new(machine);
@@ -203,6 +208,7 @@ pub(crate) fn start_data_cores(process: &ProcessContext) -> Result<(), StartErro
     // addresses and the files.
     if process.lifecycle.state().owns_state_dir() {
         components.listeners.set(&process.config.listens)?;
+        components.recorder.write_or_warn();
         components.registry.erase_unused_points();
         components.added.erase_unused_files();
     }
@@ -290,7 +296,10 @@ fn make_components(
     let in_force = watch::Sender::new(Arc::clone(config));
     let added = AddedServices::new(&registry, &change_lock, lifecycle.commands(), &in_force);
     let recent = Arc::new(RecentCounts::new(&registry, &listeners));
+    let config_now = in_force.subscribe();
+    let recorder = Recorder::new(&registry, &vault, &change_lock, config_now, wanted.comparison);
     Ok(Components {
+        recorder: Arc::new(recorder),
         vault,
         cluster: Arc::new(node.map_err(StartError::Cluster)?),
         cores,
@@ -389,7 +398,7 @@ fn state_dir_error(error: StateDirError) -> Error {
 /// Returns the error for a start that has passed the checks, and has then failed.
 pub(crate) fn start_error(error: StartError) -> Error {
     let kind = match error {
-        StartError::StateDir(_) | StartError::Revisions(_) | StartError::Daemons(_) => {
+        StartError::StateDir(_) | StartError::Service(_) | StartError::Daemons(_) => {
             ErrorKind::StateDir
         }
         StartError::NoService => ErrorKind::Config,

@@ -64,11 +64,6 @@ pub(crate) fn find_predecessor(
     }
 }
 
-/// Returns the names of the services that the old process serves.
-pub(crate) fn served_by(predecessor: &Predecessor) -> &[String] {
-    &predecessor.offer.services
-}
-
 /// Gets the services that were added to the old process at run time, and checks them against this
 /// process's configuration. Blocks.
 pub(crate) fn import_services(
@@ -93,7 +88,7 @@ pub(crate) fn import_services(
         format!("cannot take over a service that was added at run time: {error}")
     })?;
     // Like a reload, an upgrade must not remove the last service.
-    if imported.is_empty() && config.services.is_empty() && !served_by(predecessor).is_empty() {
+    if imported.is_empty() && config.services.is_empty() && !predecessor.offer.services.is_empty() {
         return Err("no service would be left; stop the running process instead".to_owned());
     }
     Ok(imported)

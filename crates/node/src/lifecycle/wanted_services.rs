@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use crate::keys::receiving::ReceivingService;
 use crate::keys::vault::SealedKeysContext;
-use crate::services::served::ServedAddresses;
-use rustbalance_config::{DASHBOARD_SERVICE, FullConfig, ServiceConfig};
+use crate::preflight::keys::CheckedKeys;
+use crate::services::served::compare::Comparison;
+use rustbalance_config::FullConfig;
 use rustbalance_vault::unlock::Found;
 use rustbalance_vault::{FileProtection, MasterKey};
 
@@ -20,6 +21,8 @@ pub(crate) struct WantedServices {
     pub(crate) keyed: Vec<KeyedService>,
     /// All services with `key = "cluster"`, even those whose keys have arrived.
     pub(crate) receiving: Vec<ReceivingService>,
+    /// Has the services that are withheld, which are in neither list.
+    pub(crate) comparison: Comparison,
 }
 
 impl WantedServices {
@@ -28,26 +31,24 @@ impl WantedServices {
     }
 }
 
-/// Returns the configured services, and generates missing keys. `loaded_keys` has one entry for
-/// each configured service, `None` if it has no key yet. `sealed_keys` decides whether a service
-/// can run although its encrypted key file could not be opened.
-///
-/// In an upgrade, `old_services` has the names of the old process's services. This process must be
-/// able to publish those.
+/// Returns the configured services, and generates missing keys. `sealed_keys` decides whether a
+/// service can run although its encrypted key file could not be opened. With `is_upgrade`, none can.
 pub(crate) fn wanted_services(
     config: &FullConfig,
-    loaded_keys: Vec<Option<Found>>,
+    CheckedKeys { keys, comparison }: CheckedKeys,
     sealed_keys: &SealedKeysContext<'_>,
-    old_services: Option<&[String]>,
+    is_upgrade: bool,
     notify: &mut impl FnMut(Notice),
 ) -> Result<WantedServices, Error> {
     let refused = |text: String| Error::new(ErrorKind::Key, vec![text]);
-    let record = ServedAddresses::load(&config.state_dir).map_err(refused)?;
-    let mut wanted = WantedServices { keyed: Vec::new(), receiving: Vec::new() };
-    for (service, found) in config.services.iter().zip(loaded_keys) {
+    let mut wanted = WantedServices { keyed: Vec::new(), receiving: Vec::new(), comparison };
+    for (service, found) in config.services.iter().zip(keys) {
         #[cfg(feature = "fault-injection")]
         let service = &with_faults(service.clone());
         let name = &service.settings.name;
+        if wanted.comparison.withholds(name) {
+            continue;
+        }
         if service.has_clusters_key {
             wanted.receiving.push(ReceivingService {
                 config: service.clone(),
@@ -57,13 +58,6 @@ pub(crate) fn wanted_services(
             });
         }
         let keys = match found {
-            None if old_services.is_some_and(|old| may_have_served(old, config, service)) => {
-                return Err(refused(format!(
-                    "service {name:?} has no keys, and the running process may serve it: restore \
-                     the key file, or rename the file if the service was renamed; for a new \
-                     service, first remove the old one with a reload, or run `rustbalance key new`"
-                )));
-            }
             None if service.has_clusters_key => {
                 notify(Notice::Warning(format!(
                     "service {name:?} has no key yet: it comes with `rustbalance cluster join`"
@@ -72,7 +66,7 @@ pub(crate) fn wanted_services(
             }
             Some(found) => {
                 log_protection(name, found.file_protection());
-                if old_services.is_some() && matches!(found, Found::Sealed(_)) {
+                if is_upgrade && matches!(found, Found::Sealed(_)) {
                     return Err(refused(format!(
                         "service {name:?}: its keys are sealed, and a process that takes over has \
                          to open them: unlock the running process (`rustbalance vault unlock`), or \
@@ -89,23 +83,9 @@ pub(crate) fn wanted_services(
                 Arc::new(key.into())
             }
         };
-        // The address of a sealed key is known only now.
-        let onion = keys.onion_address().to_string();
-        if let Some(text) = record.refusal(&config.state_dir, service, &onion) {
-            return Err(refused(text));
-        }
         wanted.keyed.push(KeyedService { config: service.clone(), keys });
     }
     Ok(wanted)
-}
-
-/// Whether `service` may be one of the `old` process's services. It may have been renamed, so it
-/// counts if any of the old names is no longer configured.
-fn may_have_served(old: &[String], config: &FullConfig, service: &ServiceConfig) -> bool {
-    let is_gone =
-        |name: &String| config.services.iter().all(|service| service.settings.name != *name);
-    let name = &service.settings.name;
-    old.contains(name) || name != DASHBOARD_SERVICE && old.iter().any(is_gone)
 }
 
 /// Log how a key file is protected; at debug level if only its file permissions protect it.
@@ -121,7 +101,9 @@ fn log_protection(service: &str, protection: Option<FileProtection>) {
 
 /// Lets a test override how many rendezvous circuits are built at a time, and their age limit.
 #[cfg(feature = "fault-injection")]
-fn with_faults(mut service: ServiceConfig) -> ServiceConfig {
+fn with_faults(
+    mut service: rustbalance_config::ServiceConfig,
+) -> rustbalance_config::ServiceConfig {
     if let Some(slots) = crate::fault::rendezvous_slots() {
         service.settings.rendezvous_building_max = slots;
     }

@@ -5,12 +5,13 @@
 use std::path::Path;
 
 use rustbalance_admin::http::token::{Token, TokenError};
-use rustbalance_admin::{BindFailure, http};
+use rustbalance_admin::{BindFailure, client, http};
 use rustbalance_config::FullConfig;
 use rustbalance_types::socket_file;
 use rustbalance_types::state_dir::StateDirError;
 
 use crate::error::Cause;
+use crate::services::served::compare::RunningServices;
 
 fn is_socket_in_state_dir(config: &FullConfig) -> bool {
     config.admin_socket().parent() == Some(&*config.state_dir)
@@ -33,6 +34,11 @@ pub(crate) fn running_process_problem(config: &FullConfig) -> Option<String> {
         }
         _ => None,
     }
+}
+
+/// Returns the services of the process that answers at the admin socket, if there is one. Blocks.
+pub(crate) fn running_services(config: &FullConfig) -> Option<RunningServices> {
+    client::status(&config.admin_socket()).ok().as_ref().map(RunningServices::of)
 }
 
 /// Whether a process listens at the admin socket. The kernel's list has only the text of a path,

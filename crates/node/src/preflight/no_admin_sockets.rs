@@ -4,6 +4,7 @@
 use rustbalance_config::FullConfig;
 
 use crate::error::Cause;
+use crate::services::served::compare::RunningServices;
 
 pub(crate) fn check_socket(_: &FullConfig) -> Result<(), String> {
     Ok(())
@@ -14,6 +15,10 @@ pub(crate) fn dashboard_problem(config: &FullConfig) -> Option<Cause> {
     let text = "this program was built without a dashboard: take [admin] listen out, or build it \
                 with the feature `admin`";
     config.admin.listen.map(|_| Cause::from(text))
+}
+
+pub(crate) fn running_services(_: &FullConfig) -> Option<RunningServices> {
+    None
 }
 
 pub(crate) fn running_process_problem(_: &FullConfig) -> Option<String> {

@@ -9,11 +9,11 @@ use std::path::Path;
 
 use crate::keys::stored_credentials;
 use crate::keys::vault::address_file;
-use crate::services::registry::revisions_file;
+use crate::services::served::ServedAddresses;
 use rustbalance_config::FullConfig;
 use rustbalance_host::sizing::choice;
 use rustbalance_onion::FileMask;
-use rustbalance_onion::publish::revision::{RevisionError, Revisions};
+use rustbalance_onion::publish::revision::{RevisionError, Revisions, revisions_file};
 use rustbalance_types::disk_space::{DiskSpace, is_lack_of_room};
 use rustbalance_types::state_dir::StateDirError;
 use rustbalance_types::{bounded_file, file_version};
@@ -39,8 +39,11 @@ impl FileProblems {
         // This file stores the number of instances that was chosen with `rustbalance turbo`.
         problems.record_optional(&choice::path(state_dir), choice::check(state_dir));
         problems.warnings.extend(full_disk_warning(state_dir));
+        // The check of the keys reports a record that cannot be read.
+        let served = ServedAddresses::load(state_dir).unwrap_or_default();
         for service in &config.services {
-            problems.check_service(config, &service.settings.name);
+            let stem = super::keys::stem(config, &served, service);
+            problems.check_service(config, &service.settings.name, &stem);
         }
         #[cfg(feature = "cluster")]
         if config.cluster.enabled {
@@ -55,8 +58,8 @@ impl FileProblems {
 
     /// Check a service's files: its revision counters, its onion address and its stored
     /// credentials.
-    fn check_service(&mut self, config: &FullConfig, name: &str) {
-        let path = revisions_file(&config.state_dir, name);
+    fn check_service(&mut self, config: &FullConfig, name: &str, stem: &str) {
+        let path = revisions_file(&config.state_dir, stem);
         match Revisions::load(&path, FileMask::default()) {
             Ok(revisions) => {
                 let (path, read) = revisions.check_published();

@@ -20,11 +20,11 @@ use crate::services::registry::ServiceRegistry;
 /// Checks the files of a service's client authorization: the directory of authorized clients, the
 /// stored list of clients (`ClientList`), and the private keys for remote instances and onion
 /// backends. Returns an error message for each file that cannot be used.
-pub(crate) fn problems(config: &FullConfig, service: &ServiceConfig) -> Vec<String> {
+pub(crate) fn problems(config: &FullConfig, service: &ServiceConfig, stem: &str) -> Vec<String> {
     let settings = &service.settings;
     let mut problems = Vec::from_iter(directory_problem(service));
     if let Some(directory) = &settings.clients_directory {
-        let list = ClientList::load(&ClientList::path(&config.state_dir, &settings.name));
+        let list = ClientList::load(&ClientList::path(&config.state_dir, stem));
         let stored = list.as_ref().ok().and_then(Option::as_ref);
         let mismatch = stored.and_then(|stored| stored.check_directory(directory).err());
         problems.extend(mismatch.map(|error| error.to_string()));

@@ -15,12 +15,12 @@ pub(crate) mod testing;
 use std::collections::{BTreeSet, HashMap};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 
 use rustbalance_config::ServiceConfig;
 use rustbalance_onion::config::RemoteConfig;
-pub use rustbalance_onion::publish::revision::revisions_file;
-use rustbalance_onion::publish::revision::{RevisionError, Revisions};
+use rustbalance_onion::publish::revision::{RevisionError, Revisions, revisions_file};
+use rustbalance_onion::service::clients::ClientList;
 use rustbalance_onion::service::permit::Reason;
 use rustbalance_onion::status::PublisherStatus;
 use rustbalance_onion::{
@@ -32,6 +32,7 @@ use rustbalance_policy::standing::StandingState;
 use rustbalance_proxy::ServiceProxy;
 use rustbalance_proxy::handler::Handlers;
 use rustbalance_proxy::reach::Reach;
+use rustbalance_proxy::status::TakenOutBackend;
 use rustbalance_status::Engine;
 use rustbalance_types::overload::Overload;
 use rustbalance_types::stream::{CircuitId, OpenOnion};
@@ -43,7 +44,7 @@ use self::counting::EndedCounts;
 use crate::list_tasks::for_each;
 use crate::run_command::RunCommand;
 use crate::services::counts::SwapRecord;
-use crate::services::served;
+use crate::services::served::{self, Inherited};
 use crate::services::test_circuits::TestCircuits;
 
 /// The state that all services share.
@@ -69,6 +70,17 @@ pub struct Common {
 pub(crate) struct KeyedService {
     pub(crate) config: ServiceConfig,
     pub(crate) keys: Arc<ServiceKeys>,
+}
+
+/// Why a service cannot be made.
+#[derive(Debug, thiserror::Error)]
+pub enum MakeError {
+    /// Its revision counters cannot be read.
+    #[error(transparent)]
+    Revisions(#[from] RevisionError),
+    /// Its address would lose a protection.
+    #[error("{0}")]
+    Withheld(String),
 }
 
 /// Where a service comes from.
@@ -106,6 +118,8 @@ pub struct ServiceShared {
     /// The directory of the service's files: the state directory, unless the service was added at
     /// run time.
     pub directory: PathBuf,
+    /// The stem of those files' [names](served::files). All generations of one address share it.
+    pub(crate) stem: String,
     mask: FileMask,
     /// Set when a controller removes the service. It then refuses new streams, and its open streams
     /// have no time limit.
@@ -114,8 +128,6 @@ pub struct ServiceShared {
     intro_instances: Option<u16>,
     /// A warning for the status, if single onion mode may have revealed this address's location.
     pub(crate) warning: Option<&'static str>,
-    /// Whether `served.json` has this generation. Written when a failed write is repeated.
-    is_recorded: AtomicBool,
     /// The service's keys. Written by a reload, the vault and the cluster; read by the publisher.
     pub keys: watch::Sender<Arc<ServiceKeys>>,
     /// The publisher's status.
@@ -140,7 +152,7 @@ impl ServiceShared {
         keys: Arc<ServiceKeys>,
         common: &Common,
         source: ServiceSource,
-    ) -> Result<Arc<ServiceShared>, RevisionError> {
+    ) -> Result<Arc<ServiceShared>, MakeError> {
         let (is_added, directory, mask, replaces) = match source {
             ServiceSource::Configured(replaces) => {
                 (false, common.state_dir.clone(), FileMask::default(), replaces)
@@ -148,20 +160,20 @@ impl ServiceShared {
             ServiceSource::Added(directory, mask) => (true, directory, mask, Vec::new()),
         };
         let settings = &mut config.settings;
-        let revisions = Revisions::load(&revisions_file(&directory, &settings.name), mask)?;
         let onion = keys.onion_address().to_string();
         // The process's mode overrides the service's setting. A process in single onion mode has no
         // vanguards, so it cannot serve an anonymous service.
         let configured = settings.single_onion.take();
         settings.single_onion = common.is_single_onion.then(|| configured.unwrap_or_default());
         let settings = settings.clone();
-        // The address of an added service must not reach the disk.
-        let is_recorded = !is_added
-            && served::begin(&directory, &config, &onion).map_err(|source| {
-                RevisionError::Write { path: revisions_file(&directory, &settings.name), source }
-            })?;
-        let warning = served::warning(&common.state_dir, &settings, &onion);
         let older = replaces.last();
+        let Inherited { stem, taken_out, warning } = if is_added {
+            served::begin_added(&common.state_dir, &config, &onion)
+        } else {
+            served::begin(&directory, &config, &onion, older.map(|older| &*older.stem))
+                .map_err(MakeError::Withheld)?
+        };
+        let revisions = Revisions::load(&revisions_file(&directory, &stem), mask)?;
         let proxy = match older {
             // Reuse the older generation's proxy, with its state of backends and circuits. The
             // caller calls `reconfigure` once nothing can fail any more.
@@ -169,9 +181,7 @@ impl ServiceShared {
             None => {
                 let onions: Arc<dyn OpenOnion> = Arc::clone(&common.onion_backends) as _;
                 let reach = Reach::new(&settings.name, &common.handlers, onions);
-                let proxy = ServiceProxy::new(config.ports.clone(), reach);
-                proxy.set_circuit_limits(config.circuit_limits.clone());
-                proxy
+                new_proxy(&config, reach, &taken_out)
             }
         };
         let externals =
@@ -203,11 +213,11 @@ impl ServiceShared {
             onion,
             is_added,
             directory,
+            stem,
             mask,
             finishes_streams: Arc::default(),
             intro_instances,
             warning,
-            is_recorded: AtomicBool::new(is_recorded),
             keys: watch::channel(keys).0,
             publisher: watch::channel(PublisherStatus::default()).0,
             peer_state: PeerState::default(),
@@ -217,6 +227,11 @@ impl ServiceShared {
             command: watch::channel(RunCommand::Serve).0,
             control_part: Mutex::new(Some(ControlPart { revisions, replaces })),
         }))
+    }
+
+    /// The path of the address's list of authorized clients.
+    pub(crate) fn client_list_file(&self) -> PathBuf {
+        ClientList::path(&self.directory, &self.stem)
     }
 
     /// Whether the service's keys are locked.
@@ -310,6 +325,23 @@ impl ServiceShared {
     }
 }
 
+/// Returns the proxy of a service that begins, with the backends that were `taken_out` before.
+fn new_proxy(
+    config: &ServiceConfig,
+    reach: Reach,
+    taken_out: &[TakenOutBackend],
+) -> Arc<ServiceProxy> {
+    let proxy = ServiceProxy::new(config.ports.clone(), reach);
+    proxy.set_circuit_limits(config.circuit_limits.clone());
+    for TakenOutBackend { address, port, command } in taken_out {
+        if proxy.set_backend_command(address, Some(*port), *command) > 0 {
+            let service = config.settings.name.as_str();
+            tracing::warn!(service, "a backend of port {port} {}, as before", command.effect());
+        }
+    }
+    proxy
+}
+
 /// Whether `wanted` differs from `running` in a setting that [`reconfigure`] cannot apply.
 pub(crate) fn needs_new_generation(running: &ServiceShared, wanted: &ServiceConfig) -> bool {
     // Every field is named, so a new field does not compile until it has its place.
@@ -319,6 +351,7 @@ pub(crate) fn needs_new_generation(running: &ServiceShared, wanted: &ServiceConf
         // A change of these either needs a restart, or comes with a change of `settings`, or has no
         // effect on a running service.
         link_route: _,
+        has_direct_links: _,
         is_declared_public: _,
         // These only say where the keys come from, and a service is known by its address.
         key_path: _,
@@ -341,7 +374,7 @@ pub(crate) fn reconfigure(generations: &[Arc<ServiceShared>], config: &ServiceCo
     newest.proxy.rename_service(&settings.name);
     newest.proxy.set_ports(ports.clone());
     newest.proxy.set_circuit_limits(circuit_limits.clone());
-    // The module `hostname_files` and `ServiceRegistry::record_again` read this copy.
+    // The modules `hostname_files` and `recorder` read this copy.
     for generation in generations {
         *generation.config.lock() = config.clone();
     }
@@ -387,27 +420,27 @@ impl ServiceRegistry {
     /// The service is not served until it is passed to [`Self::add`].
     ///
     /// # Errors
-    /// When its revision counters cannot be read.
+    /// [`MakeError`].
     pub fn make(
         &self,
         config: ServiceConfig,
         keys: Arc<ServiceKeys>,
         replaces: Vec<Arc<ServiceShared>>,
-    ) -> Result<Arc<ServiceShared>, RevisionError> {
+    ) -> Result<Arc<ServiceShared>, MakeError> {
         ServiceShared::new(config, keys, &self.common, ServiceSource::Configured(replaces))
     }
 
     /// As [`Self::make`], for a service that is added at run time and has its files in `directory`.
     ///
     /// # Errors
-    /// When its revision counters cannot be read.
+    /// [`MakeError`].
     pub(crate) fn make_added(
         &self,
         config: ServiceConfig,
         keys: Arc<ServiceKeys>,
         directory: PathBuf,
         mask: FileMask,
-    ) -> Result<Arc<ServiceShared>, RevisionError> {
+    ) -> Result<Arc<ServiceShared>, MakeError> {
         ServiceShared::new(config, keys, &self.common, ServiceSource::Added(directory, mask))
     }
 
@@ -554,23 +587,6 @@ impl ServiceRegistry {
         let unused = rustbalance_onion::erase_unused_points(&self.common.state_dir, &served);
         if let Err(error) = erased.and(unused) {
             tracing::warn!("cannot erase the introduction points of a removed service: {error}");
-        }
-    }
-
-    /// Whether `served.json` has all configured services.
-    pub(crate) fn are_recorded(&self) -> bool {
-        self.all_configured().iter().all(|shared| shared.is_recorded.load(Ordering::Relaxed))
-    }
-
-    /// Repeat the failed writes of `served.json`. Call it only when this process owns the state
-    /// directory. Blocks.
-    pub(crate) fn record_again(&self) {
-        // The oldest generation comes first, so the newest one's name stays.
-        for shared in self.all_configured() {
-            let link_route = shared.config.lock().link_route;
-            let settings = &shared.service.settings;
-            let written = served::record(&shared.directory, settings, link_route, &shared.onion);
-            shared.is_recorded.store(written.is_ok(), Ordering::Relaxed);
         }
     }
 

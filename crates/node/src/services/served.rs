@@ -1,234 +1,189 @@
-//! Remembers how each address was served, and refuses to serve it with less protection unless the
-//! configuration says so. One start without a protection can do harm for good.
+//! Remembers how each address was served, so that no start, reload or upgrade replaces it, or drops
+//! one of its protections, by mistake. One start without a protection can do harm for good.
 //!
-//! | the address was served | it is refused | unless the configuration has |
-//! |---|---|---|
-//! | anonymously | in single onion mode | the address in `[single_onion] confirmed` |
-//! | to authorized clients | to everybody | `[service.clients] public = true` |
-//! | through a proxy | over direct links | `direct_links = true` |
+//! | module | job |
+//! |---|---|
+//! | this file | the [`AddressRecord`], and what a service adds to it before its first client |
+//! | [`compare`] | compares a configuration with the records |
+//! | [`recorder`] | keeps the records of the running services up to date |
+//! | [`files`] | finds an address's files, whatever its service is called now |
+//! | [`stored`] | the format of `served.json` |
 //!
-//! An address that leaves single onion mode gets a warning. The record is `served.json` in the
-//! state directory. A service that is added at run time is checked against it, but never recorded.
+//! A service that is added at run time is compared with the records, but never gets one.
 
-use std::collections::{BTreeMap, BTreeSet};
+pub(crate) mod compare;
+pub(crate) mod files;
+pub(crate) mod recorder;
+mod stored;
+
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
 use rustbalance_config::{LinkRoute, ServiceConfig};
-use rustbalance_onion::ServiceSettings;
-use rustbalance_onion::publish::revision::revisions_file;
-use rustbalance_onion::service::clients::ClientList;
-use rustbalance_types::file_version;
+use rustbalance_proxy::status::TakenOutBackend;
+use rustbalance_types::sync::Mutex;
 use serde::{Deserialize, Serialize};
 
 /// The warning for an anonymous service whose address was once served in single onion mode.
 const REVEALED: &str = "not anonymous: this address was served in single onion mode, so its \
                         location may be known for good; only a new key hides it";
 
-/// Why an instance of an OnionBalance is refused the key of a master address.
-const IS_MASTER: &str = "its key is that of a master address, so it would overwrite OnionBalance's \
-    descriptors; give the instance a key of its own, or remove master_onion_addresses to publish \
-    in OnionBalance's place";
-
-/// Why a service that was private is refused.
-pub(crate) const WAS_PRIVATE: &str = "it had authorized clients, and RustBalance would serve \
-    everybody who knows the address: in [service.clients], write `directory` again, or \
-    `public = true`";
-
-/// Why a service that went through a proxy is refused.
-const WAS_PROXIED: &str = "it was served through a proxy, and its guards would see this machine's \
-                           address: write [arti.channel] `outbound_proxy` again, or \
-                           `direct_links = true` at the top of the configuration file";
+/// Held while a thread reads, changes and writes `served.json`.
+static WRITING: Mutex<()> = Mutex::new(());
 
 /// How an address was served.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum ServedMode {
     /// Through guards, which hide the location.
+    #[default]
     Anonymous,
     /// Over direct connections to relays, which reveal the location.
     SingleOnion,
 }
 
-/// The content of `served.json`. No address ever leaves it, so a reload or an upgrade that fails
-/// after it has written the file has given up no protection.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ServedAddresses {
-    /// Whether `addresses` may be incomplete: the state directory was in use without this record.
-    has_unknown: bool,
-    /// How each address was served last.
-    addresses: BTreeMap<String, ServedMode>,
-    /// The addresses that were served anonymously after single onion mode.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    revealed: BTreeSet<String>,
-    /// The addresses that were private, each with the last name under which it was.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    private: BTreeMap<String, String>,
-    /// The addresses that were served through a proxy.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    proxied: BTreeSet<String>,
+/// Everything that the state directory knows of one address.
+///
+/// `private` and `route` never fall, and the configuration has to give them up at every start. So
+/// a reload or an upgrade that fails after it has written the record has lost no protection.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct AddressRecord {
+    mode: ServedMode,
+    /// Whether it was served anonymously after single onion mode.
+    is_revealed: bool,
+    /// If it has had authorized clients, the stem of their list's file.
+    private: Option<String>,
+    /// The route of its links that has hidden the machine best.
+    route: LinkRoute,
+    /// The stem of its [`files`]. A release up to 0.6.0 named them after the service.
+    stem: Option<String>,
+    /// `None` if only a release up to 0.6.0 has served it.
+    last: Option<LastServed>,
 }
 
-/// The path of `served.json`.
-fn record_file(state_dir: &Path) -> PathBuf {
-    state_dir.join("served.json")
+/// The service that has served an address last.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+struct LastServed {
+    /// `None` once the service of this name has another address.
+    name: Option<String>,
+    /// The file of its keys; relative if that is in the state directory, which may move.
+    key_file: PathBuf,
+    /// Whether that file has credentials.
+    has_credentials: bool,
+    /// Whether that file was sealed.
+    is_sealed: bool,
+    /// Whether the process was a node of a cluster.
+    is_node: bool,
+    /// Whether the operator has not removed the service since.
+    is_configured: bool,
+    taken_out: Vec<TakenOutBackend>,
+}
+
+/// The records of all addresses that a state directory has served. No address ever leaves them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct ServedAddresses {
+    /// Whether `records` may be incomplete: the state directory was in use without them.
+    has_unknown: bool,
+    records: BTreeMap<String, AddressRecord>,
+}
+
+/// What the record of its address means for a service that begins.
+#[derive(Default)]
+pub(crate) struct Inherited {
+    /// The stem of the address's [`files`].
+    pub(crate) stem: String,
+    /// The backends that the operator has taken out.
+    pub(crate) taken_out: Vec<TakenOutBackend>,
+    /// A warning for the status, if an earlier start may have revealed the address's location.
+    pub(crate) warning: Option<&'static str>,
 }
 
 impl ServedAddresses {
-    /// Reads the record of a state directory. The error is a sentence for the operator.
-    pub(crate) fn load(state_dir: &Path) -> Result<ServedAddresses, String> {
-        let path = record_file(state_dir);
-        if !path.exists() {
-            // Revision counters, or a cluster's `published.json`, show that addresses were served
-            // from this directory anyway.
-            let mut files = std::fs::read_dir(state_dir).into_iter().flatten().flatten();
-            let has_unknown = files.any(|entry| {
-                let name = entry.file_name().to_string_lossy().into_owned();
-                name.starts_with("revisions-") || name == "published.json"
-            });
-            return Ok(ServedAddresses { has_unknown, ..ServedAddresses::default() });
-        }
-        let read = file_version::read(&path).and_then(|text| Ok(serde_json::from_slice(&text)?));
-        read.map_err(|error| {
-            format!(
-                "cannot read {}: {error}; it says which addresses were private or behind a proxy, \
-                 so put a copy back, or check [service.clients] and `outbound_proxy` and remove it",
-                path.display()
-            )
-        })
+    /// Changes the records on the disk. Writes only if `change` has made a difference.
+    fn update(
+        state_dir: &Path,
+        change: impl FnOnce(&mut ServedAddresses) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let _one_at_a_time = WRITING.lock();
+        let before = ServedAddresses::load(state_dir).map_err(io::Error::other)?;
+        let mut served = before.clone();
+        change(&mut served)?;
+        if served == before { Ok(()) } else { served.store(state_dir) }
     }
 
-    /// Returns an error message if the address `onion` would lose a protection that it has had, or
-    /// is one that the service leaves to an OnionBalance.
-    pub(crate) fn refusal(
-        &self,
+    /// Adds the protections of `service` to the record of its address, whose files have `stem`.
+    fn protect(
+        &mut self,
         state_dir: &Path,
         service: &ServiceConfig,
         onion: &str,
-    ) -> Option<String> {
-        let settings = &service.settings;
-        let may_be_public = settings.clients_directory.is_none() && !service.is_declared_public;
-        let reason = if settings.master_addresses.iter().any(|master| master.to_string() == onion) {
-            IS_MASTER
-        } else if may_be_public && self.private.contains_key(onion) {
-            WAS_PRIVATE
-        } else if service.link_route == LinkRoute::Direct && self.proxied.contains(onion) {
-            WAS_PROXIED
-        } else {
-            return self.single_onion_refusal(state_dir, settings, onion);
+        stem: &str,
+    ) -> io::Result<&mut AddressRecord> {
+        let mode = match service.settings.single_onion {
+            Some(_) => ServedMode::SingleOnion,
+            None => ServedMode::Anonymous,
         };
-        Some(format!("service {:?}: {reason}", settings.name))
-    }
-
-    /// Returns why single onion mode is refused, if `settings` ask for it.
-    fn single_onion_refusal(
-        &self,
-        state_dir: &Path,
-        settings: &ServiceSettings,
-        onion: &str,
-    ) -> Option<String> {
-        let confirmed = &settings.single_onion.as_ref()?.confirmed;
-        if confirmed.iter().any(|address| address.to_string() == onion) {
-            return None;
+        let new = || AddressRecord { mode, ..AddressRecord::default() };
+        let record = self.records.entry(onion.to_owned()).or_insert_with(new);
+        if let Some(earlier) = record.private.as_deref().filter(|earlier| *earlier != stem) {
+            files::copy_client_list(state_dir, earlier, stem)?;
         }
-        let was = match self.addresses.get(onion) {
-            Some(ServedMode::SingleOnion) => return None,
-            Some(ServedMode::Anonymous) => "was",
-            None if self.has_unknown || revisions_file(state_dir, &settings.name).exists() => {
-                "may have been"
-            }
-            None => return None,
-        };
-        Some(format!(
-            "service {:?} {was} served anonymously from this state directory, and single onion \
-             mode would reveal its location for good; use a new key, or add its address to \
-             [single_onion] confirmed",
-            settings.name
-        ))
+        if record.private.is_some() || service.settings.clients_directory.is_some() {
+            record.private = Some(stem.to_owned());
+        }
+        record.is_revealed |= record.mode == ServedMode::SingleOnion && record.mode != mode;
+        record.mode = mode;
+        record.route = record.route.max(service.link_route);
+        record.stem = Some(stem.to_owned());
+        Ok(record)
+    }
+
+    fn warning(&self, service: &ServiceConfig, onion: &str) -> Option<&'static str> {
+        let record = self.records.get(onion)?;
+        let is_revealed = record.is_revealed || record.mode == ServedMode::SingleOnion;
+        (is_revealed && service.settings.single_onion.is_none()).then_some(REVEALED)
     }
 }
 
-/// As [`ServedAddresses::refusal`], for a single address. It also refuses if the record cannot be
-/// read.
-pub(crate) fn refusal(state_dir: &Path, service: &ServiceConfig, onion: &str) -> Option<String> {
-    match ServedAddresses::load(state_dir) {
-        Ok(served) => served.refusal(state_dir, service, onion),
-        Err(text) => Some(text),
-    }
-}
-
-/// Returns a warning for the service's status if an earlier start may have revealed its location.
-pub(crate) fn warning(
-    state_dir: &Path,
-    settings: &ServiceSettings,
-    onion: &str,
-) -> Option<&'static str> {
-    let served = ServedAddresses::load(state_dir).ok()?;
-    let was_single_onion = served.addresses.get(onion) == Some(&ServedMode::SingleOnion);
-    let is_revealed = was_single_onion || served.revealed.contains(onion);
-    (is_revealed && settings.single_onion.is_none()).then_some(REVEALED)
-}
-
-/// Records how an address is about to be served. Returns whether the record is on the disk; if not,
-/// the caller repeats [`record`] later.
+/// Records the protections with which a configured service is about to serve its address. If that
+/// write fails, the [`recorder`] repeats it.
 ///
 /// # Errors
-/// Fails if [`refusal`] refuses the address. That check is repeated here, because a key may come
-/// from another node, after the checks of a start.
-pub(crate) fn begin(state_dir: &Path, service: &ServiceConfig, onion: &str) -> io::Result<bool> {
-    let settings = &service.settings;
-    if let Some(text) = refusal(state_dir, service, onion) {
-        return Err(io::Error::new(io::ErrorKind::PermissionDenied, text));
-    }
-    if let Some(text) = warning(state_dir, settings, onion) {
-        tracing::warn!(service = settings.name, "{text}");
-    }
-    let written = record(state_dir, settings, service.link_route, onion);
-    if let Err(error) = &written {
-        tracing::warn!("cannot write {}: {error}", record_file(state_dir).display());
-    }
-    Ok(written.is_ok())
-}
-
-/// Adds the way in which an address is served to the record on the disk.
-pub(crate) fn record(
+/// Fails if the address would lose a protection. That comparison is repeated here, because a key
+/// may come from another node, after the checks of a start.
+pub(crate) fn begin(
     state_dir: &Path,
-    settings: &ServiceSettings,
-    link_route: LinkRoute,
+    service: &ServiceConfig,
     onion: &str,
-) -> io::Result<()> {
-    let before = ServedAddresses::load(state_dir).map_err(io::Error::other)?;
-    let mut served = before.clone();
-    let mode = match settings.single_onion {
-        Some(_) => ServedMode::SingleOnion,
-        None => ServedMode::Anonymous,
-    };
-    let previous_mode = served.addresses.insert(onion.to_owned(), mode);
-    if (previous_mode, mode) == (Some(ServedMode::SingleOnion), ServedMode::Anonymous) {
-        served.revealed.insert(onion.to_owned());
+    running_stem: Option<&str>,
+) -> Result<Inherited, String> {
+    let served = ServedAddresses::load(state_dir)?;
+    if let Some(text) = compare::refusal(&served, state_dir, service, onion) {
+        return Err(text);
     }
-    if settings.clients_directory.is_some()
-        && let Some(old_name) = served.private.insert(onion.to_owned(), settings.name.clone())
-    {
-        copy_client_list(state_dir, &old_name, &settings.name)?;
+    let name = &service.settings.name;
+    let stem = running_stem.map_or_else(|| served.stem(state_dir, name, onion), str::to_owned);
+    let protect =
+        |served: &mut ServedAddresses| served.protect(state_dir, service, onion, &stem).map(drop);
+    if let Err(error) = ServedAddresses::update(state_dir, protect) {
+        tracing::warn!("cannot write {}: {error}", stored::path(state_dir).display());
     }
-    if link_route == LinkRoute::Proxy {
-        served.proxied.insert(onion.to_owned());
+    let warning = served.warning(service, onion);
+    if let Some(text) = warning {
+        tracing::warn!(service = name, "{text}");
     }
-    if served == before {
-        return Ok(());
-    }
-    file_version::replace(&record_file(state_dir), &serde_json::to_vec(&served)?)
+    let last = served.records.get(onion).and_then(|record| record.last.as_ref());
+    let taken_out = last.map(|last| last.taken_out.clone()).unwrap_or_default();
+    Ok(Inherited { stem, taken_out, warning })
 }
 
-/// Gives a renamed service its list of clients. Without the list, a removed client whose file could
-/// not be deleted would be authorized again.
-fn copy_client_list(state_dir: &Path, old_name: &str, new_name: &str) -> io::Result<()> {
-    let [old, new] = [old_name, new_name].map(|name| ClientList::path(state_dir, name));
-    if new.exists() || !old.exists() {
-        return Ok(());
-    }
-    file_version::replace(&new, &file_version::read(&old)?)
+/// As [`begin`], for a service that is added at run time. Its address must not reach the disk.
+pub(crate) fn begin_added(state_dir: &Path, service: &ServiceConfig, onion: &str) -> Inherited {
+    let served = ServedAddresses::load(state_dir).unwrap_or_default();
+    let warning = served.warning(service, onion);
+    Inherited { stem: service.settings.name.clone(), warning, ..Inherited::default() }
 }
 
 #[cfg(test)]

@@ -62,6 +62,9 @@ fn of_process(status: &FullStatus, components: &Components) -> ServingStatus {
     if components.command.borrow().is_draining() {
         return down(ServingStep::Process, "the process is stopping".to_owned());
     }
+    if let Some(service) = status.withheld.first() {
+        return down(ServingStep::Key, format!("{}: it is withheld", service.name));
+    }
     if let Some(cluster) = &status.cluster {
         if let Some(name) = cluster.services_without_keys.first() {
             return down(ServingStep::Key, format!("{name}: its keys have not come"));

@@ -37,8 +37,8 @@ use tokio::sync::{Notify, watch};
 use tor_linkspec::RelayIds;
 
 pub(crate) use self::claim::PointClaim;
-pub use self::files::erase_unused_points;
 pub(crate) use self::files::{PointFiles, points_directory};
+pub use self::files::{erase_unused_points, has_stored_points};
 pub(crate) use self::known_point::{KnownPoint, PointPlace};
 pub(crate) use self::writer::{PointOwner, PointWriter};
 use super::authentication::PointAuthentication;

@@ -189,10 +189,9 @@ impl Publisher {
         let settings = &service.settings;
         let mut verifier = Verifier::new(settings.verify_interval, settings.theft_check_interval);
         verifier.has_unknown_history = has_unknown_history;
-        let pow_directory = revisions.sibling_path("pow").with_extension("");
         let publisher = Publisher {
             periods: Periods::new(settings.master_addresses.clone()),
-            pow: PowControl::new(&settings.name, pow_directory, revisions.mask),
+            pow: PowControl::new(&settings.name, revisions.pow_path(), revisions.mask),
             seed_ends_at: None,
             protections: None,
             service,
@@ -201,8 +200,7 @@ impl Publisher {
             spare_pool,
             keys,
             keys_warning: None,
-            published: DescriptorHistory::load(&revisions.sibling_path("published"))
-                .masked(revisions.mask),
+            published: DescriptorHistory::load(&revisions.published_path()).masked(revisions.mask),
             revisions,
             first_point_at: None,
             was_ready: false,

@@ -81,9 +81,31 @@ struct Highest {
     used_at_seconds: u64,
 }
 
-/// Returns the path of the file with a service's revision counters.
-pub fn revisions_file(state_dir: &Path, service: &str) -> PathBuf {
-    state_dir.join(format!("revisions-{service}.json"))
+/// Returns the path of the file with an address's revision counters. The names of all its files
+/// have the same `stem`.
+pub fn revisions_file(state_dir: &Path, stem: &str) -> PathBuf {
+    state_dir.join(format!("revisions-{stem}.json"))
+}
+
+/// Returns the path of the file that lists an address's published descriptors.
+pub fn published_file(state_dir: &Path, stem: &str) -> PathBuf {
+    sibling(&revisions_file(state_dir, stem), "published")
+}
+
+/// Returns the path of the directory with an address's nonces of proof of work.
+pub fn pow_directory(state_dir: &Path, stem: &str) -> PathBuf {
+    pow_sibling(&revisions_file(state_dir, stem))
+}
+
+/// Returns the path of the file `revisions`, with `prefix` in place of that word.
+fn sibling(revisions: &Path, prefix: &str) -> PathBuf {
+    let name = revisions.file_name().unwrap_or_default().to_string_lossy();
+    let rest = name.strip_prefix("revisions").unwrap_or(&name);
+    revisions.with_file_name(format!("{prefix}{rest}"))
+}
+
+fn pow_sibling(revisions: &Path) -> PathBuf {
+    sibling(revisions, "pow").with_extension("")
 }
 
 /// Masks the counters for the file, or unmasks those that were read from it.
@@ -138,18 +160,19 @@ impl Revisions {
     /// Checks the file that lists the descriptors published with these counters. Returns its path,
     /// and an error if it cannot be read completely.
     pub fn check_published(&self) -> (PathBuf, std::io::Result<()>) {
-        let path = self.sibling_path("published");
+        let path = self.published_path();
         let read = history::check(&path);
         (path, read)
     }
 
-    /// Returns the path of a related file in the same directory: this file's name with `prefix` in
-    /// place of `revisions`.
-    pub(crate) fn sibling_path(&self, prefix: &str) -> PathBuf {
-        let name = self.path.file_name().map(|name| name.to_string_lossy());
-        let name = name.unwrap_or_default();
-        let rest = name.strip_prefix("revisions").unwrap_or(&name);
-        self.path.with_file_name(format!("{prefix}{rest}"))
+    /// Returns the path of the address's [`published_file`].
+    pub(crate) fn published_path(&self) -> PathBuf {
+        sibling(&self.path, "published")
+    }
+
+    /// Returns the path of the address's [`pow_directory`].
+    pub(crate) fn pow_path(&self) -> PathBuf {
+        pow_sibling(&self.path)
     }
 
     /// Returns the counter for a new descriptor: the time-based counter `by_time`, or the last

@@ -24,6 +24,9 @@ pub(super) static FAMILIES: &[Family] = &[
     gauge("restart_pending", &[], "Whether a reloaded change needs a restart.", |status, out| {
         out.add(&[], !status.reload.needs_restart.is_empty());
     }),
+    gauge("services_withheld", &[], "Configured services that are not served.", |status, out| {
+        out.add(&[], status.withheld.len() as u64);
+    }),
     gauge(
         "clock_skew_seconds",
         &[],

@@ -2,12 +2,12 @@
 
 use std::path::PathBuf;
 
-use rustbalance_onion::publish::revision::RevisionError;
 use rustbalance_proxy::listener::ListenerError;
 use rustbalance_vault::{CredentialsError, KeyError, KeyFormatError};
 
 use crate::change_lock::ChangeError;
 use crate::keys::vault::VaultError;
+use crate::services::registry::MakeError;
 
 /// Why received keys were not accepted.
 #[derive(Debug, thiserror::Error)]
@@ -36,7 +36,7 @@ pub(crate) enum NotTaken {
     #[error(transparent)]
     Change(#[from] ChangeError),
     #[error(transparent)]
-    Revisions(#[from] RevisionError),
+    Service(#[from] MakeError),
     #[error(transparent)]
     Listener(#[from] ListenerError),
 }

@@ -1,13 +1,29 @@
 //! What the record remembers, and what it refuses.
 
-use rustbalance_onion::config::SingleOnion;
+use std::collections::BTreeMap;
+use std::path::Path;
 
-use super::{
-    LinkRoute, REVEALED, ServedAddresses, ServiceConfig, ServiceSettings, begin, refusal, warning,
-};
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
+use rustbalance_onion::ServiceSettings;
+use rustbalance_onion::config::SingleOnion;
+use rustbalance_onion::publish::revision::{pow_directory, published_file, revisions_file};
+use rustbalance_onion::service::clients::ClientList;
+
+use super::files::name_after_service;
+use super::{Inherited, LinkRoute, REVEALED, ServedAddresses, ServiceConfig, compare};
 
 /// An address that the specification has as its example.
 const ONION: &str = "pg6mmjiyjmcrsslvykfwnntlaru7p5svn6y2ymmju6nubxndf4pscryd.onion";
+
+fn begin(state: &Path, service: &ServiceConfig, onion: &str) -> Result<Inherited, String> {
+    super::begin(state, service, onion, None)
+}
+
+fn refusal(state: &Path, service: &ServiceConfig, onion: &str) -> Option<String> {
+    ServedAddresses::load(state)
+        .map_or_else(Some, |served| compare::refusal(&served, state, service, onion))
+}
 
 fn anonymous(name: &str) -> ServiceConfig {
     ServiceConfig::new(ServiceSettings::new(name), Vec::new())
@@ -43,8 +59,7 @@ fn an_address_that_was_anonymous_needs_its_confirmation_each_time_that_it_was() 
 fn an_address_of_single_onion_mode_gets_a_warning_at_each_anonymous_start() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let start = |service: &ServiceConfig, onion| {
-        begin(directory.path(), service, onion).expect("the mode is allowed");
-        warning(directory.path(), &service.settings, onion)
+        begin(directory.path(), service, onion).expect("the mode is allowed").warning
     };
     assert_eq!(start(&single(&[]), ONION), None);
     for _ in 0..2 {
@@ -74,8 +89,8 @@ fn each_protection_of_an_address_needs_its_own_line_at_every_start() {
     assert_eq!(refused(&plain, ONION), "");
     let mut protected = ServiceConfig { link_route: LinkRoute::Proxy, ..anonymous("main") };
     protected.settings.clients_directory = Some(state.join("clients"));
-    begin(state, &protected, ONION).expect("it gains both");
-    let direct = ServiceConfig { link_route: LinkRoute::DeclaredDirect, ..plain.clone() };
+    begin(state, &protected, ONION).expect("an address may gain protections");
+    let direct = ServiceConfig { has_direct_links: true, ..plain.clone() };
     let public = ServiceConfig { is_declared_public: true, ..plain.clone() };
     let both = ServiceConfig { is_declared_public: true, ..direct.clone() };
     for _ in 0..2 {
@@ -83,5 +98,55 @@ fn each_protection_of_an_address_needs_its_own_line_at_every_start() {
         assert!(refused(&public, ONION).contains("direct_links"));
         assert_eq!(refused(&plain, "another.onion"), "");
         begin(state, &both, ONION).expect("the operator has given both up");
+    }
+}
+
+#[test]
+fn a_route_may_only_hide_more_of_the_machine() {
+    let routes = [LinkRoute::Direct, LinkRoute::SourceAddresses, LinkRoute::Proxy];
+    let by = |link_route| ServiceConfig { link_route, ..anonymous("main") };
+    for (at, first) in routes.into_iter().enumerate() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        begin(directory.path(), &by(first), ONION).expect("the address is new");
+        let refused = routes.map(|then| refusal(directory.path(), &by(then), ONION).is_some());
+        assert_eq!(refused, [0, 1, 2].map(|then| then < at), "{first:?}");
+    }
+}
+
+/// Four addresses take three names at random, in starts and in reloads. Each writes its address
+/// into its files, and has to find just that again.
+#[test]
+fn an_address_finds_its_own_files_under_any_name() {
+    let files = |state: &Path, stem: &str| {
+        let files = [revisions_file, published_file, ClientList::path];
+        let mut files = Vec::from(files.map(|file| file(state, stem)));
+        files.push(pow_directory(state, stem).join("effort.json"));
+        files
+    };
+    for seed in 0..20 {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let state = directory.path();
+        let mut rng = StdRng::seed_from_u64(seed);
+        let mut written = BTreeMap::new();
+        for step in 0..20 {
+            let name = ["a", "b", "c"][rng.random_range(0..3)];
+            let onion = format!("{}.onion", rng.random_range(0..4));
+            let is_start = rng.random_bool(0.5);
+            if is_start {
+                name_after_service(state, name, &onion);
+            }
+            let mut service = anonymous(name);
+            service.settings.clients_directory = Some(state.join("clients"));
+            let stem = begin(state, &service, &onion).expect("the service stays private").stem;
+            assert!(!is_start || stem == name, "seed {seed}, step {step}: {stem} is not {name}");
+            let text = format!("{onion} {step}");
+            let expected = written.insert(onion, text.clone());
+            std::fs::create_dir_all(pow_directory(state, &stem)).expect("there is room");
+            for file in files(state, &stem) {
+                let found = std::fs::read_to_string(&file).ok();
+                assert_eq!(found, expected, "seed {seed}, step {step}: {}", file.display());
+                std::fs::write(file, &text).expect("there is room");
+            }
+        }
     }
 }

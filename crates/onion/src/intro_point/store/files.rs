@@ -72,6 +72,11 @@ pub(crate) fn points_directory(state_dir: &Path, onion: &str) -> PathBuf {
     state_dir.join(DIRECTORY).join(short_digest(onion.as_bytes()))
 }
 
+/// Whether the address has a directory of stored points.
+pub fn has_stored_points(state_dir: &Path, onion: &str) -> bool {
+    points_directory(state_dir, onion).exists()
+}
+
 /// Erase the stored points of all addresses but those in `served`. Blocks.
 ///
 /// # Errors

@@ -70,7 +70,7 @@ impl Bench {
         let path = directory.path().join("revisions-main.json");
         let mut revisions =
             Revisions::load(&path, FileMask::default()).expect("no file is an empty one");
-        let published = DescriptorHistory::load(&revisions.sibling_path("published"));
+        let published = DescriptorHistory::load(&revisions.published_path());
         let rounds = build(&periods, &mut revisions, &netdir);
         let mut bench =
             Bench { _directory: directory, netdir, periods, revisions, published, rounds };

@@ -1,0 +1,234 @@
+//! Compares a configuration with the records of the addresses. `check`, a start, a reload, an
+//! upgrade and an import all ask [`compare`]. It writes nothing.
+//!
+//! | the service is withheld if | unless the operator |
+//! |---|---|
+//! | its address was private, and it has no clients | writes `public = true` |
+//! | its address went through a proxy or from source addresses | writes `direct_links = true` |
+//! | its address was anonymous, and single onion mode is on | lists it in `confirmed` |
+//! | its address was a cluster's, and `[cluster]` is gone | removes `cluster.json` |
+//! | its key is gone, or it has none while another address would end | names or makes a key |
+//! | its credentials are those of another address | renames it |
+//!
+//! In each reason, the first span in backticks is a way through that works as printed.
+
+mod addresses;
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use rustbalance_config::{FullConfig, LinkRoute, ServiceConfig};
+use rustbalance_onion::publish::revision::revisions_file;
+use rustbalance_status::{FullStatus, WithheldService};
+use rustbalance_types::shell;
+use rustbalance_vault::authorized_clients::AuthorizedClients;
+use rustbalance_vault::unlock::Found;
+
+use self::addresses::Addresses;
+use super::{ServedAddresses, ServedMode};
+use crate::keys::vault::source;
+
+const IS_MASTER: &str = "its key is that of a master address, so it would overwrite OnionBalance's \
+    descriptors; give the instance a key of its own, or remove master_onion_addresses to publish \
+    in OnionBalance's place";
+
+const WAS_PRIVATE: &str = "it had authorized clients, and RustBalance would serve everybody who \
+    knows the address: in [service.clients], name their directory again, or write `public = true`";
+
+const WAS_PROXIED: &str = "it was served through a proxy, and its guards would see this machine's \
+    address: name the outbound_proxy of [arti.channel] again, or write `direct_links = true` at \
+    the top of the configuration file";
+
+const HAD_SOURCES: &str = "it was served from chosen addresses, and its guards would see this \
+    machine's own: name the source_addresses of [turbo] again, or write `direct_links = true` at \
+    the top of the configuration file";
+
+/// The process that a reload changes, or that an upgrade replaces.
+#[derive(Debug, Default)]
+pub(crate) struct RunningServices {
+    /// The name and the address of each configured service that it serves.
+    served: Vec<(String, String)>,
+    /// The names of the services that it withholds.
+    withheld: Vec<String>,
+    is_node: bool,
+}
+
+/// The result of [`compare`].
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Comparison {
+    /// The services that must not be served.
+    pub(crate) withheld: Vec<WithheldService>,
+    /// The addresses that the operator still wants, or may want, whether they are served or not.
+    pub(super) configured: BTreeSet<String>,
+}
+
+impl RunningServices {
+    pub(crate) fn of(status: &FullStatus) -> RunningServices {
+        let configured = status.services.iter().filter(|service| !service.added);
+        RunningServices {
+            served: configured.map(|one| (one.name.clone(), one.onion.clone())).collect(),
+            withheld: status.withheld.iter().map(|service| service.name.clone()).collect(),
+            is_node: status.cluster.is_some(),
+        }
+    }
+
+    /// Whether the process already runs without the service `name`.
+    pub(crate) fn withholds(&self, name: &str) -> bool {
+        self.withheld.iter().any(|withheld| withheld == name)
+    }
+
+    /// Whether the process serves the service `name`.
+    pub(crate) fn serves(&self, name: &str) -> bool {
+        self.served.iter().any(|(served, _)| served == name)
+    }
+}
+
+impl Comparison {
+    /// Whether the service `name` must not be served.
+    pub(crate) fn withholds(&self, name: &str) -> bool {
+        self.withheld.iter().any(|service| service.name == name)
+    }
+}
+
+/// Returns the services of `config` that would lose their address or one of its protections. `keys`
+/// has an entry for each service, which is `None` if it has no key file.
+pub(crate) fn compare(
+    served: &ServedAddresses,
+    config: &FullConfig,
+    keys: &[Option<Found>],
+    running: Option<&RunningServices>,
+) -> Comparison {
+    let addresses = Addresses::new(served, config, keys, running);
+    let state_dir = &config.state_dir;
+    let mut withheld = Vec::new();
+    for (at, service) in config.services.iter().enumerate() {
+        let lost_protection = || {
+            let onion = addresses.of(at)?;
+            protection_refusal(served, state_dir, service, onion)
+                .or_else(|| membership_refusal(served, config, onion, running))
+        };
+        let reason = unrecorded_clients(served, config, service, addresses.of(at))
+            .or_else(|| addresses.refusal(at))
+            .or_else(lost_protection);
+        let name = &service.settings.name;
+        withheld.extend(reason.map(|reason| WithheldService::new(name, reason)));
+    }
+    Comparison { withheld, configured: addresses.configured() }
+}
+
+/// Compares one service whose key is no file of the configuration: an added service, or one whose
+/// key comes from another node. Returns why it must not be served.
+pub(crate) fn refusal(
+    served: &ServedAddresses,
+    state_dir: &Path,
+    service: &ServiceConfig,
+    onion: &str,
+) -> Option<String> {
+    let reason = protection_refusal(served, state_dir, service, onion)?;
+    Some(WithheldService::new(&service.settings.name, reason).to_string())
+}
+
+fn protection_refusal(
+    served: &ServedAddresses,
+    state_dir: &Path,
+    service: &ServiceConfig,
+    onion: &str,
+) -> Option<String> {
+    let record = served.records.get(onion);
+    let route = record.map_or(LinkRoute::Direct, |record| record.route);
+    let reason = if service.settings.master_addresses.iter().any(|one| one.to_string() == onion) {
+        IS_MASTER
+    } else if may_be_public(service) && record.is_some_and(|record| record.private.is_some()) {
+        WAS_PRIVATE
+    } else if service.link_route < route && !service.has_direct_links {
+        if route == LinkRoute::Proxy { WAS_PROXIED } else { HAD_SOURCES }
+    } else {
+        return single_onion_refusal(served, state_dir, service, onion);
+    };
+    Some(reason.to_owned())
+}
+
+fn may_be_public(service: &ServiceConfig) -> bool {
+    service.settings.clients_directory.is_none() && !service.is_declared_public
+}
+
+fn single_onion_refusal(
+    served: &ServedAddresses,
+    state_dir: &Path,
+    service: &ServiceConfig,
+    onion: &str,
+) -> Option<String> {
+    let confirmed = &service.settings.single_onion.as_ref()?.confirmed;
+    if confirmed.iter().any(|address| address.to_string() == onion) {
+        return None;
+    }
+    let name = &service.settings.name;
+    let has_unowned_counters =
+        served.owner(name).is_none() && revisions_file(state_dir, name).exists();
+    let was = match served.records.get(onion).map(|record| record.mode) {
+        Some(ServedMode::SingleOnion) => return None,
+        Some(ServedMode::Anonymous) => "was",
+        None if served.has_unknown || has_unowned_counters => "may have been",
+        None => return None,
+    };
+    Some(format!(
+        "it {was} served anonymously from this state directory, and single onion mode would \
+         reveal its location for good; use a new key, or add its address to [single_onion] \
+         confirmed"
+    ))
+}
+
+/// Refuses an address that its cluster still serves, as far as this machine knows, while this
+/// process would publish it alone.
+fn membership_refusal(
+    served: &ServedAddresses,
+    config: &FullConfig,
+    onion: &str,
+    running: Option<&RunningServices>,
+) -> Option<String> {
+    let membership = config.state_dir.join("cluster.json");
+    if config.cluster.enabled || !membership.exists() {
+        return None;
+    }
+    let was_node = match (running, &served.records.get(onion)?.last) {
+        (Some(running), _) if running.served.iter().any(|(_, served)| served == onion) => {
+            running.is_node
+        }
+        (_, Some(last)) => last.is_node,
+        // Releases up to 0.6.0 did not record it, and may have run without `[cluster]` for long.
+        // But the configuration cannot be theirs if a purge has removed their guards.
+        (_, None) => !config.state_dir.join("arti").exists(),
+    };
+    was_node.then(|| {
+        format!(
+            "this machine is a node of a cluster, and would publish the address against the \
+             others: write the table [cluster] again, or, once no other node serves the address, \
+             run `rm {}`",
+            shell::path(membership)
+        )
+    })
+}
+
+/// Refuses a public service although files of C tor, or of a release before 0.6.0, show that it has
+/// had clients. No record knows of those.
+fn unrecorded_clients(
+    served: &ServedAddresses,
+    config: &FullConfig,
+    service: &ServiceConfig,
+    onion: Option<&String>,
+) -> Option<String> {
+    if !may_be_public(service) {
+        return None;
+    }
+    let record = onion.and_then(|onion| served.records.get(onion));
+    if record.is_none_or(|record| record.stem.is_none())
+        && served.has_unowned_client_list(&config.state_dir, &service.settings.name)
+    {
+        return Some(WAS_PRIVATE.to_owned());
+    }
+    let clients = AuthorizedClients::find_next_to(source(config, service).path())?;
+    Some(format!(
+        "{clients}, and RustBalance would serve everybody who knows the address: in \
+         [service.clients], name authorized_clients as the directory, or write `public = true`"
+    ))
+}
