@@ -4,19 +4,20 @@
 //! while the backend is down. The system's resolver runs on a separate thread, since it may block.
 //! A failed look-up keeps the known addresses.
 //!
-//! A name without a dot gets no public address. The resolver completes such a name with its search
-//! domains, and a wildcard there would send visitors' requests to a stranger.
+//! The resolver may complete a name with a search domain, and a wildcard there would send visitors'
+//! requests to a stranger. So a public address counts only if [`origin`] can confirm it.
 //!
 //! Streams do not trigger look-ups, so an observer of DNS queries cannot see when clients arrive.
 //! The one exception is a stream that finds the backend down: look-ups then become more frequent,
 //! unless the interval is short already ([`limits::RESOLVE_STEADY_SECONDS_MAX`]).
 
+mod origin;
+
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use rustbalance_runtime::{self as runtime, net};
-use rustbalance_types::ip;
+use rustbalance_runtime as runtime;
 
 use crate::limits;
 
@@ -73,8 +74,8 @@ impl HostName {
     ) {
         let mut retry = PAUSE_MIN;
         loop {
-            let answer = net::look_up(self.host.clone(), self.port).await;
-            self.record_answer(answer.and_then(|found| self.usable(found)));
+            let answer = origin::trusted_addresses(&self.host, self.port).await;
+            self.record_answer(answer);
             if !self.is_failing {
                 on_answer(&self.addresses);
             }
@@ -86,21 +87,6 @@ impl HostName {
     fn is_urgent(&self, interval: Duration, is_down: bool) -> bool {
         let is_steady = interval <= Duration::from_secs(limits::RESOLVE_STEADY_SECONDS_MAX);
         self.addresses.is_empty() || is_down && !is_steady
-    }
-
-    /// Returns those of an answer's addresses to which this name may lead.
-    fn usable(&self, mut addresses: Vec<SocketAddr>) -> io::Result<Vec<SocketAddr>> {
-        if self.host.contains('.') {
-            return Ok(addresses);
-        }
-        addresses.retain(|address| ip::is_internal(address.ip()));
-        if addresses.is_empty() {
-            return Err(io::Error::other(
-                "it has no dot, and only public addresses, which a search domain may have given; \
-                 for a public server, write its full name or its address",
-            ));
-        }
-        Ok(addresses)
     }
 
     fn record_answer(&mut self, answer: io::Result<Vec<SocketAddr>>) {

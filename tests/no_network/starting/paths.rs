@@ -62,23 +62,54 @@ fn a_managed_daemon_obeys_the_source_and_the_reachable_addresses() {
     assert_eq!(link_options(&place, "state/ctor/1/torrc"), [RESTRICTED_OPTIONS]);
 }
 
-/// The public address exists only in the test's own network namespace.
+/// A name server with a wildcard below `wild.example`. Each name that it knows has one address.
+const NAME_SERVER: &str = r#"
+import socket
+server = socket.socket(type=socket.SOCK_DGRAM)
+server.bind(("127.0.0.1", 53))
+open("listening", "w").close()
+KNOWN = {"web.ns.svc.cluster.local": "192.0.2.7", "full.example": "192.0.2.7",
+         "docker": "192.0.2.7", "near.wild.example": "10.0.0.7"}
+while True:
+    query, client = server.recvfrom(512)
+    at, labels = 12, []
+    while query[at]:
+        labels.append(query[at + 1:at + 1 + query[at]].decode())
+        at += 1 + query[at]
+    name = ".".join(labels)
+    address = KNOWN.get(name, name.endswith(".wild.example") and "192.0.2.66")
+    record = b""
+    if address and query[at + 2] == 1:
+        record = bytes([192, 12, 0, 1, 0, 1, 0, 0, 0, 0, 0, 4]) + socket.inet_aton(address)
+    head = bytes([0x81, 0x80 if address else 0x83, 0, 1, 0, bool(record), 0, 0, 0, 0])
+    server.sendto(query[:2] + head + query[12:at + 5] + record, client)
+"#;
+
+/// The public addresses exist only in the test's own network namespace.
 #[test]
-fn a_name_without_a_dot_leads_to_no_public_address() {
-    let config = hello().backends(["web:80", "mixed:80", "web.example:80"]);
-    let place = configured(config.port("allow_hostnames = ['web', 'mixed', 'web.example']"));
-    place.write("hosts", "192.0.2.7 web mixed web.example\n10.0.0.7 mixed\n");
-    place.write("nsswitch.conf", "hosts: files\n");
-    place.write("host.conf", "multi on\n");
-    let script =
-        "ip link set lo up; ip address add 192.0.2.7 dev lo; ip address add 10.0.0.7 dev lo
-        for file in hosts nsswitch.conf; do mount --bind $file /etc/$file; done
-        export RESOLV_HOST_CONF=host.conf";
+fn a_search_domain_leads_to_no_public_address_unless_it_is_private() {
+    let good = ["web", "web.ns", "web.ns.svc", "full.example", "docker", "listed", "near"];
+    let names = [&["gone", "gone.internal"][..], &good].concat();
+    let config = hello().backends(names.iter().map(|name| format!("{name}:80")));
+    let place = configured(config.port(format!("allow_hostnames = {}", kit::json!(names))));
+    place.write("name_server.py", NAME_SERVER);
+    place.write("hosts", "192.0.2.7 listed\n");
+    place.write("nsswitch.conf", "hosts: files dns\n");
+    place.write(
+        "resolv.conf",
+        "nameserver 127.0.0.1\noptions ndots:5\n\
+         search ns.svc.cluster.local svc.cluster.local cluster.local wild.example\n",
+    );
+    let script = "ip link set lo up
+        for address in 192.0.2.7 192.0.2.66 10.0.0.7; do ip address add $address dev lo; done
+        for file in hosts nsswitch.conf resolv.conf; do mount --bind $file /etc/$file; done
+        setpriv --pdeathsig KILL python3 name_server.py &
+        until [ -e listening ]; do kill -0 $!; sleep 0.05; done";
     let process = Process::spawn(&place, &mut unshared(&place, "--mount --net", script, RUN));
-    process.wait_for_log("has no dot", 90);
-    let main = process.wait_for_main("the other names are found", 90, |main| {
-        main["backends"][1]["state"] == "up" && main["backends"][2]["state"] == "up"
+    process.wait_for_log("only a search domain", 90);
+    let main = process.wait_for_main("the good names are found", 90, |main| {
+        (2..names.len()).all(|index| main["backends"][index]["state"] == "up")
     });
-    assert_eq!(main["backends"].each("addresses"), [0, 1, 1], "{main:#}");
+    assert_eq!(main["backends"].each("addresses"), [0, 0, 1, 1, 1, 1, 1, 1, 1], "{main:#}");
     assert_eq!(main["backends"][0]["state"], "down");
 }
