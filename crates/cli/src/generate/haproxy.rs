@@ -3,7 +3,7 @@
 //! RustBalance configuration becomes one `listen` section.
 
 use std::fmt::Write as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use rustbalance_config::ServiceConfig;
@@ -14,7 +14,7 @@ use rustbalance_proxy::config::{
 
 use super::ClassicSetup;
 use super::layout::Layout;
-use super::text::{self, MADE_BY};
+use super::text::MADE_BY;
 
 /// The timeout that stands for "never". HAProxy warns about a disabled timeout. So this value is
 /// used instead, which is close to HAProxy's maximum of 2^31 ms.
@@ -39,6 +39,14 @@ pub(crate) enum HaproxyError {
         /// The kind of backend, as words for the message: "an onion service", for example.
         place: &'static str,
     },
+    /// A path that HAProxy would misread, however it is quoted.
+    #[error("HAProxy cannot use a socket whose path has {character:?}; choose another than {path}")]
+    SocketPath {
+        /// The socket, or the directory of the sockets.
+        path: PathBuf,
+        /// The first character that HAProxy would misread.
+        character: char,
+    },
     /// Every backend is reserved for preferred or banned circuits (its `lane`), and HAProxy does
     /// not classify circuits.
     #[error("{port}: there is no backend without a lane; give one")]
@@ -59,6 +67,8 @@ pub(super) fn text(
     text.push_str(&global_section(setup));
     text.push_str("defaults\n  mode tcp\n");
     let mut problems = Vec::new();
+    // `bind` takes a list of addresses, with commas between them.
+    problems.extend(check_path(&setup.layout.socket_dir(), "$,").err());
     for service in setup.services {
         for port in &service.ports {
             let name = format!("{}-{}", service.settings.name, port.virtual_first);
@@ -120,6 +130,17 @@ fn usable_backends(
             // HAProxy's `abns@` pads the name with zeros, and so names a different socket. The
             // unpadded `abnsz@` needs HAProxy 3.1.
             BackendAddress::UnixAbstract(_) => "an abstract socket",
+            BackendAddress::Unix(path) => {
+                check_path(path, "$")?;
+                continue;
+            }
+            BackendAddress::Name { host, .. } => {
+                warnings.push(format!(
+                    "{name}: HAProxy accepts any address for {host}, even one from a search \
+                     domain; to rule that out, write the backend's address"
+                ));
+                continue;
+            }
             _ => continue,
         };
         let backend = backend.address.clone();
@@ -129,6 +150,15 @@ fn usable_backends(
         return Err(HaproxyError::NoBackend { port: name.to_owned() });
     }
     Ok(normal)
+}
+
+/// Refuses a path with a control character, or with one of `special`. HAProxy expands variables in
+/// an address after it has removed the quotes, and has no escape for the `$`.
+fn check_path(path: &Path, special: &str) -> Result<(), HaproxyError> {
+    match path.to_string_lossy().chars().find(|c| c.is_control() || special.contains(*c)) {
+        Some(character) => Err(HaproxyError::SocketPath { path: path.to_owned(), character }),
+        None => Ok(()),
+    }
 }
 
 /// Appends the `listen` section of one port to `text`.
@@ -180,7 +210,8 @@ fn write_check(text: &mut String, check: &CheckConfig) {
     let _ = writeln!(text, "  timeout check {}", milliseconds(check.timeout));
     if let CheckRequest::Http { path, host } = &check.request {
         let path = quoted(path);
-        let host = quoted(host);
+        // A header's value is a log format, in which `%` begins a variable.
+        let host = quoted(&host.replace('%', "%%"));
         let _ = write!(
             text,
             "  option httpchk\n  \
@@ -230,7 +261,12 @@ fn unix_address(path: &Path) -> String {
 
 /// Quotes `word` if necessary, so that HAProxy reads it as one word (section 2.2 of its manual).
 fn quoted(word: &str) -> String {
-    text::quoted(word, "/@._-:+=?&")
+    let is_safe = |c: char| c.is_ascii_alphanumeric() || "/@._-:+=?&".contains(c);
+    if !word.is_empty() && word.chars().all(is_safe) {
+        word.to_owned()
+    } else {
+        format!("'{}'", word.replace('\'', "'\\''"))
+    }
 }
 
 #[cfg(test)]

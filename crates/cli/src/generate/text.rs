@@ -6,6 +6,7 @@
 use std::fmt::Write as _;
 
 use rustbalance_ctor::TorrcError;
+use rustbalance_types::shell;
 use rustbalance_vault::MasterKey;
 
 use super::ClassicSetup;
@@ -46,22 +47,6 @@ fn yaml_string(text: &str) -> String {
 /// Returns the systemd drop-in that pins a tor daemon to `cpu` and raises its open file limit.
 pub(super) fn drop_in(cpu: usize) -> String {
     format!("{MADE_BY}[Service]\nCPUAffinity={cpu}\nLimitNOFILE={}\n", limits::CTOR_DESCRIPTORS)
-}
-
-/// Quotes `word` if necessary, so that a shell reads it as one word.
-fn shell_quoted(word: &str) -> String {
-    quoted(word, "/._-")
-}
-
-/// Puts `word` in single quotes, as a shell and HAProxy understand them. A word that has only
-/// letters, digits and characters of `safe_chars` is returned without quotes.
-pub(super) fn quoted(word: &str, safe_chars: &str) -> String {
-    let is_safe = |c: char| c.is_ascii_alphanumeric() || safe_chars.contains(c);
-    if !word.is_empty() && word.chars().all(is_safe) {
-        word.to_owned()
-    } else {
-        format!("'{}'", word.replace('\'', "'\\''"))
-    }
 }
 
 /// Returns the README, which tells the operator how to start and stop the generated setup.
@@ -106,7 +91,7 @@ pub(super) fn readme(setup: &ClassicSetup<'_>, masters: &[MasterKey]) -> String 
 /// Returns the README's instructions for a setup that stays in the output directory and is started
 /// by hand.
 fn manual_instructions(setup: &ClassicSetup<'_>) -> String {
-    let root = shell_quoted(&setup.layout.root.to_string_lossy());
+    let root = shell::path(&setup.layout.root);
     let mut text = String::from(
         "| file | what |\n|---|---|\n\
          | `torrc.1` ... | one daemon each; its keys and state are in `tor.1` ... |\n\
@@ -151,7 +136,7 @@ fn manual_instructions(setup: &ClassicSetup<'_>) -> String {
 /// Returns the README's instructions for a setup that is installed at the paths of Debian's
 /// packages and run by systemd.
 fn debian_instructions(setup: &ClassicSetup<'_>) -> String {
-    let root = shell_quoted(&setup.layout.root.to_string_lossy());
+    let root = shell::path(&setup.layout.root);
     let names: Vec<String> = (1..=setup.daemon_cpus.len()).map(Layout::daemon_name).collect();
     let units: Vec<String> = names.iter().map(|name| format!("tor@{name}")).collect();
     let names = names.join(" ");
@@ -186,9 +171,9 @@ fn debian_instructions(setup: &ClassicSetup<'_>) -> String {
         "```\n\n## Start\n\n```sh\nsystemctl daemon-reload\nsystemctl restart haproxy\n\
          systemctl enable --now {units}\nsystemctl restart onionbalance\n```\n\n\
          The address answers some minutes later, when OnionBalance has fetched the daemons' \
-         descriptors. `journalctl -u {units}` and `/var/log/onionbalance/log` say how far it is. \
-         OnionBalance ends at once where `tor@default` has no consensus yet: start it again then. \
-         Afterwards remove this directory, or keep it where keys are kept.\n\n\
+         descriptors. `journalctl -u 'tor@rustbalance*'` and `/var/log/onionbalance/log` say how \
+         far it is. OnionBalance ends at once where `tor@default` has no consensus yet: start it \
+         again then. Afterwards remove this directory, or keep it where keys are kept.\n\n\
          ## Stop\n\n```sh\nsystemctl disable --now {units}\nsystemctl stop onionbalance\n```\n",
     );
     text
@@ -206,12 +191,10 @@ fn is_test_network(extra_torrc: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{is_test_network, shell_quoted, yaml_string};
+    use super::{is_test_network, yaml_string};
 
     #[test]
     fn words_are_quoted_for_their_readers() {
-        assert_eq!(shell_quoted("/srv/a-b.c"), "/srv/a-b.c");
-        assert_eq!(shell_quoted("/a b'c"), "'/a b'\\''c'");
         assert_eq!(yaml_string("/a \"b\""), "\"/a \\\"b\\\"\"");
     }
 
