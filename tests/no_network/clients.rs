@@ -1,6 +1,7 @@
-//! Each way to remove an authorized client closes the service's circuits.
+//! Each way to remove an authorized client closes the service's circuits, and a command changes
+//! only the service that it names.
 
-use kit::{Config, Process, Value};
+use kit::{Config, Json as _, Process, Value};
 
 use crate::common::{CLIENT, service};
 
@@ -49,4 +50,30 @@ fn every_removal_closes_the_circuits_unless_it_asks_to_keep_them() {
     });
     closed.sort();
     assert_eq!(closed, SERVICES[1..]);
+}
+
+#[test]
+fn a_command_changes_only_its_service_although_another_has_the_same_directory() {
+    let first = || Config::bare().instances(1).with(service("a", "clients.directory = 'clients'"));
+    let process = first().start_offline();
+    let names = |of: &str| {
+        let listed = process.run(format!("client list --json --service {of}")).json();
+        Vec::from_iter(listed.list().iter().map(|client| client["name"].clone()))
+    };
+    process.ask("client add alice --service a");
+    process.place.write("clients/bob.auth", CLIENT);
+    process.place.shell("ln -s clients link");
+    process.configure(&first().with(service("b", "clients.directory = 'link'")));
+    process.ask("reload");
+    assert_eq!(names("a"), ["alice", "bob"]);
+    assert_eq!(names("b"), ["bob"]);
+
+    let file = process.place.read("clients/alice.auth");
+    process.ask("client add alice --service b");
+    process.ask("client remove alice --service b");
+    process.ask("client remove bob --service a");
+    process.ask("reload");
+    assert_eq!(names("a"), ["alice"]);
+    assert_eq!(names("b"), ["bob"]);
+    assert_eq!(process.place.read("clients/alice.auth"), file);
 }

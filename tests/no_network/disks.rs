@@ -72,8 +72,9 @@ impl Server {
         match fault {
             DiskFault::Full => {
                 // The removal of a file that is open frees no block, so the disk stays full.
-                let _open = ["main.key", "cluster.json", "clients/alice.auth"]
-                    .map(|name| File::open(self.state(name)));
+                let _open =
+                    ["main.key", "cluster.json", "clients/alice.auth", "clients/alice.auth.owner"]
+                        .map(|name| File::open(self.state(name)));
                 self.disk.fill();
                 work();
                 self.place.remove("state/filling");

@@ -11,6 +11,7 @@
 //! cause.
 
 mod entries;
+mod markers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
@@ -29,6 +30,7 @@ use tor_llcrypto::pk::curve25519::{PublicKey, StaticSecret};
 use zeroize::Zeroizing;
 
 pub use self::entries::{ClientEntries, ClientEntry, unheard_removals};
+pub use self::markers::Marker;
 use crate::limits::{CLIENT_FILE_BYTES_MAX, CLIENTS_MAX};
 use crate::{KeyError, file};
 
@@ -258,14 +260,8 @@ pub(crate) fn parse_private(bytes: &[u8]) -> Option<Zeroizing<[u8; 32]>> {
 /// # Errors
 /// As [`read_files`].
 pub fn read_directory(directory: &Path) -> Result<BTreeMap<String, ClientKey>, ClientFileError> {
-    match read_files(directory) {
-        Err(error)
-            if error.listing_error().is_some_and(|e| e.kind() == io::ErrorKind::NotFound) =>
-        {
-            Ok(BTreeMap::new())
-        }
-        files => Ok(files?.into_iter().map(|file| (file.name, file.key)).collect()),
-    }
+    let files = read_listed(list_files(directory)?)?;
+    Ok(files.into_iter().map(|file| (file.name, file.key)).collect())
 }
 
 /// Read the `*.auth` files of a directory, sorted by name. Like C tor, this skips other files.
@@ -273,25 +269,52 @@ pub fn read_directory(directory: &Path) -> Result<BTreeMap<String, ClientKey>, C
 /// # Errors
 /// [`ClientFileError`], also for more than [`CLIENTS_MAX`] files.
 pub fn read_files(directory: &Path) -> Result<Vec<ClientFile>, ClientFileError> {
-    let files = list_files(directory)?.into_iter();
+    read_listed(list_existing(directory)?)
+}
+
+/// Returns the key in a client's file; `None` if the file is wrong or cannot be read.
+pub fn read_key(path: &Path) -> Option<ClientKey> {
+    read_file(String::new(), path).ok().map(|file| file.key)
+}
+
+/// Returns the paths of the `*.auth` files of a directory, by the names of their clients. A missing
+/// directory has no files.
+///
+/// # Errors
+/// [`ClientFileError`], also for more than [`CLIENTS_MAX`] files.
+pub fn list_files(directory: &Path) -> Result<BTreeMap<String, PathBuf>, ClientFileError> {
+    match list_existing(directory) {
+        Err(error)
+            if error.listing_error().is_some_and(|e| e.kind() == io::ErrorKind::NotFound) =>
+        {
+            Ok(BTreeMap::new())
+        }
+        listed => listed,
+    }
+}
+
+fn read_listed(paths: BTreeMap<String, PathBuf>) -> Result<Vec<ClientFile>, ClientFileError> {
+    let files = paths.into_iter();
     files.map(|(name, path)| read_file(name, &path).map_err(|cause| failed(&path, cause))).collect()
 }
 
-/// Returns the names of the `clients` whose key is in no file of a directory. A wrong file is no
-/// error here, and a file that cannot be read counts as unchanged.
+/// Returns the names of the `clients` whose key is in no file of a directory whose name `counts`. A
+/// wrong file is no error here, and a file that cannot be read counts as unchanged.
 ///
 /// # Errors
 /// [`ClientFileError`], if the directory cannot be listed.
 pub fn withdrawn(
     directory: &Path,
     clients: &BTreeMap<String, ClientKey>,
+    counts: impl Fn(&str) -> bool,
 ) -> Result<Vec<String>, ClientFileError> {
     let key_of = |(name, path): (String, PathBuf)| match read_file(name.clone(), &path) {
         Ok(file) => Some(file.key),
         Err(ClientFileCause::Read(_)) => clients.get(&name).copied(),
         Err(_) => None,
     };
-    let keys: BTreeSet<ClientKey> = list_files(directory)?.into_iter().filter_map(key_of).collect();
+    let files = list_existing(directory)?.into_iter().filter(|(name, _)| counts(name));
+    let keys: BTreeSet<ClientKey> = files.filter_map(key_of).collect();
     let withdrawn = clients.iter().filter(|(_, key)| !keys.contains(key));
     Ok(withdrawn.map(|(name, _)| name.clone()).collect())
 }
@@ -300,8 +323,8 @@ fn failed(path: &Path, cause: ClientFileCause) -> ClientFileError {
     ClientFileError { path: path.to_owned(), cause }
 }
 
-/// Returns the paths of the `*.auth` files of a directory, by the names of their clients.
-fn list_files(directory: &Path) -> Result<BTreeMap<String, PathBuf>, ClientFileError> {
+/// As [`list_files`], but a missing directory is an error.
+fn list_existing(directory: &Path) -> Result<BTreeMap<String, PathBuf>, ClientFileError> {
     let cannot_list = |error| failed(directory, ClientFileCause::List(error));
     let mut paths = BTreeMap::new();
     for entry in std::fs::read_dir(directory).map_err(cannot_list)? {

@@ -11,6 +11,7 @@ use rustbalance_config::{FullConfig, ServiceConfig};
 use rustbalance_onion::frontend::NO_CLIENTS;
 use rustbalance_onion::service::clients::{ClientList, ClientsError};
 use rustbalance_status::Engine;
+use rustbalance_types::redact;
 use rustbalance_vault::client_keys::{read_directory, read_private};
 
 use crate::change_lock::ChangeLock;
@@ -28,7 +29,8 @@ pub(crate) fn problems(config: &FullConfig, service: &ServiceConfig, stem: &str)
         let stored = list.as_ref().ok().and_then(Option::as_ref);
         let mismatch = stored.and_then(|stored| stored.check_directory(directory).err());
         problems.extend(mismatch.map(|error| error.to_string()));
-        problems.extend(list.err().map(|error| format!("{error}; put a copy back, or remove it")));
+        let fix = "put a copy back, or remove it and add the clients again";
+        problems.extend(list.err().map(|error| format!("{error}; {fix}")));
     }
     problems.extend(private_key_problems(service));
     problems
@@ -53,7 +55,8 @@ pub(crate) fn private_key_problems(service: &ServiceConfig) -> Vec<String> {
 pub(crate) fn read_all(registry: &ServiceRegistry) {
     for shared in registry.served() {
         if let Err(error) = shared.service.clients.read(&shared.directory) {
-            tracing::error!(service = shared.name(), "{error}");
+            // A file may be named after an onion address.
+            tracing::error!(service = shared.name(), "{}", redact::scrub(&error.to_string()));
         }
     }
 }
@@ -136,7 +139,8 @@ pub(crate) fn command(
             warnings.push(text.to_owned());
         }
     }
-    if !matches!(command, ClientsCommand::List { .. }) {
+    if let ClientsCommand::Add { name, .. } | ClientsCommand::Remove { name, .. } = command {
+        warnings.extend(shared.service.clients.file_warning(name));
         warnings.extend(shared.why_change_waits().map(str::to_owned));
     }
     let clients = shared.service.clients.list().ok_or_else(|| refused(&ClientsError::Off))?;

@@ -7,21 +7,22 @@
 //! whose they are, unless the removal asks to *spare* them.
 //!
 //! The *client list* ([`ClientList`]) is stored in `clients-NAME.json`, and is authoritative. The
-//! client directory is updated to match the list, if the directory is writable. Nodes that exchange
+//! service's own files in the client directory follow the list ([`directory`]). Nodes that exchange
 //! their lists end with the same clients, and a removal wins unless an addition has heard of it.
 //!
 //! A process has one list for each onion address ([`address`]). After a reload, the old and the new
 //! generation of the service share that list.
 
 mod address;
+mod directory;
 mod generation;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
 use rustbalance_types::clock;
-use rustbalance_types::{file_version, whole_file};
+use rustbalance_types::file_version;
 use rustbalance_vault::client_keys::{self, ClientEntries, ClientKey, unheard_removals};
 use serde::{Deserialize, Serialize};
 
@@ -36,6 +37,18 @@ pub struct ClientList {
     /// The keys in the client directory when it was last read, by client name. The next read
     /// applies only the differences from this snapshot.
     files: BTreeMap<String, ClientKey>,
+    /// The names in `files` that do not count for this service.
+    #[serde(default)]
+    skipped: BTreeSet<String>,
+    /// The token in the marker of each file that this service has written, by client name.
+    #[serde(default)]
+    tokens: BTreeMap<String, String>,
+    /// The keys that a command or another node has removed, the oldest first. No file admits them.
+    #[serde(default)]
+    barred: Vec<ClientKey>,
+    /// Whether the list was stored with the three fields above. Release 0.6.0 drops them.
+    #[serde(default)]
+    has_owners: bool,
 }
 
 /// Why the authorized clients could not be read or changed.
@@ -123,20 +136,11 @@ impl ClientList {
         *entry = entry.changed(key, disconnects, clock::unix_ms().max(latest_ms));
     }
 
-    /// Applies the changes of the client directory since it was last read; `files` is its content
-    /// now.
-    ///
-    /// `is_new` means that no list was stored yet. The files may then be an old copy. So their
-    /// entries get the timestamp 0, which loses against any entry from another node.
-    fn apply_directory(&mut self, files: BTreeMap<String, ClientKey>, is_new: bool) {
-        let before = std::mem::replace(&mut self.files, files.clone());
-        for name in before.keys().filter(|name| !files.contains_key(*name)) {
-            self.set(name, None, !self.spares(name));
-        }
-        for (name, key) in files.into_iter().filter(|(name, key)| before.get(name) != Some(key)) {
-            self.set(&name, Some(key), before.contains_key(&name));
-            if is_new {
-                self.entries.entry(name).and_modify(|entry| entry.at_ms = 0);
+    /// Keeps files from admitting `keys` again. [`Self::trim`] ends that for an authorized key.
+    fn bar(&mut self, keys: impl IntoIterator<Item = ClientKey>) {
+        for key in keys {
+            if !self.barred.contains(&key) {
+                self.barred.push(key);
             }
         }
     }
@@ -157,51 +161,19 @@ impl ClientList {
         }
     }
 
-    /// Takes note of the unread files in `directory` whose clients another node has removed, before
-    /// this one has heard of them. The next start would take such a file for a new addition.
-    fn note_removed_files(&mut self, directory: &Path, theirs: &ClientEntries) {
-        let is_removed = |name: &String| {
-            !self.entries.contains_key(name)
-                && theirs.get(name).is_some_and(|entry| entry.key.is_none())
-        };
-        if theirs.keys().any(is_removed) {
-            let files = client_keys::read_directory(directory).unwrap_or_default();
-            self.files.extend(files.into_iter().filter(|(name, _)| is_removed(name)));
-        }
-    }
-
     /// Forgets the oldest entries of removed clients, until the list has at most
-    /// `CLIENT_ENTRIES_MAX` entries.
+    /// `CLIENT_ENTRIES_MAX` entries. Bounds the barred keys and the tokens too.
     fn trim(&mut self) {
+        let authorized = BTreeSet::from_iter(self.clients().map(|(_, key)| key));
+        self.barred.retain(|key| !authorized.contains(key));
+        let excess = self.barred.len().saturating_sub(CLIENT_ENTRIES_MAX);
+        self.barred.drain(..excess);
         while self.entries.len() > CLIENT_ENTRIES_MAX {
             let entries = self.entries.iter();
             let oldest = entries.min_by_key(|(_, entry)| (entry.key.is_some(), entry.at_ms));
             let Some(name) = oldest.map(|(name, _)| name.clone()) else { return };
             self.entries.remove(&name);
-        }
-    }
-
-    /// Writes or removes the `*.auth` file of each client whose entry differs from its entry in
-    /// `before`.
-    fn write_files(&mut self, directory: &Path, before: &ClientEntries) {
-        for (name, entry) in
-            self.entries.iter().filter(|(name, entry)| before.get(*name) != Some(entry))
-        {
-            let path = directory.join(format!("{name}.auth"));
-            let written = match entry.key {
-                key if key == self.files.get(name).copied() => continue,
-                Some(key) => std::fs::create_dir_all(directory)
-                    .and_then(|()| whole_file::replace(&path, format!("{key}\n").as_bytes()))
-                    .map(|()| self.files.insert(name.clone(), key)),
-                None => std::fs::remove_file(&path).map(|()| self.files.remove(name)),
-            };
-            if let Err(error) = written {
-                tracing::warn!(
-                    "cannot change a file in {}: {error}; the change holds, and is kept in the \
-                     state directory",
-                    directory.display()
-                );
-            }
+            self.tokens.remove(&name);
         }
     }
 }

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use rustbalance_types::clock;
 use rustbalance_types::file_version;
-use rustbalance_vault::client_keys::{ClientEntries, ClientKey, read_directory, withdrawn};
+use rustbalance_vault::client_keys::{ClientEntries, ClientKey, withdrawn};
 
 use super::generation::ServiceGeneration;
 use super::{ClientList, ClientsError, ExportedClients};
@@ -137,6 +137,7 @@ impl AddressClients {
             for name in same_key.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
                 list.set(&name, None, disconnects);
             }
+            list.bar([key]);
             Ok(())
         })
     }
@@ -144,9 +145,11 @@ impl AddressClients {
     /// Revokes the clients whose keys have left the client directory, or are not in `moved_to`, the
     /// directory that is to replace it. Authorizes no client, and deletes no file.
     pub(crate) fn revoke_withdrawn(&mut self, moved_to: Option<&Path>) -> Result<(), ClientsError> {
-        let directory = self.directory.as_ref().filter(|_| !self.list.files.is_empty());
+        let files = self.list.counted_files();
+        let directory = self.directory.as_ref().filter(|_| !files.is_empty());
         let Some(directory) = directory else { return Ok(()) };
-        let names = withdrawn(moved_to.unwrap_or(directory), &self.list.files)?;
+        let directory = moved_to.unwrap_or(directory);
+        let names = withdrawn(directory, &files, |name| !self.list.is_foreign(directory, name))?;
         self.edit(|list| {
             for name in &names {
                 list.files.remove(name);
@@ -154,6 +157,10 @@ impl AddressClients {
             }
             Ok(())
         })
+    }
+
+    pub(super) fn file_warning(&self, name: &str) -> Option<String> {
+        self.list.file_warning(self.directory.as_ref()?, name)
     }
 
     pub(crate) fn entries(&self) -> Option<ClientEntries> {
@@ -165,9 +172,12 @@ impl AddressClients {
     /// The merge still applies: the error only reports that this node lacks `[service.clients]`.
     pub(crate) fn merge(&mut self, theirs: &ClientEntries) -> Result<(), ClientsError> {
         if let Some(directory) = self.directory.clone() {
+            let before = self.keys();
             return self.edit(|list| {
                 list.note_removed_files(&directory, theirs);
                 list.merge(theirs);
+                // `edit` lifts the bar of each key that is still authorized.
+                list.bar(before);
                 Ok(())
             });
         }
@@ -331,7 +341,7 @@ impl AddressClients {
         let stored = ClientList::load(&path)?;
         let mut list = stored.clone().unwrap_or_default();
         list.check_directory(&directory)?;
-        list.apply_directory(read_directory(&directory)?, stored.is_none());
+        list.apply_directory(&directory, &self.list, stored.is_none())?;
         // Keep changes that are only in memory because they could not be written.
         list.merge(&self.list.entries);
         list.trim();

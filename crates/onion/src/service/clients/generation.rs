@@ -114,6 +114,12 @@ impl ServiceClients {
         self.with(|address| address.remove(name, disconnects))
     }
 
+    /// Returns a warning if the client directory does not show that the client `name` was added or
+    /// removed.
+    pub fn file_warning(&self, name: &str) -> Option<String> {
+        self.with(|address| address.file_warning(name))
+    }
+
     /// Returns the entries of the client list, to be sent to other nodes; `None` for a public
     /// service.
     pub fn entries(&self) -> Option<ClientEntries> {
