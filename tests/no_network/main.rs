@@ -21,6 +21,7 @@ mod hostname;
 mod key_forms;
 mod maintenance;
 mod outbound_proxy;
+mod output;
 mod package_root;
 mod probe;
 mod process;

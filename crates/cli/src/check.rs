@@ -12,12 +12,13 @@ use rustbalance_host::sizing::chosen_instances;
 use rustbalance_node::preflight::state_files::FileProblems;
 use rustbalance_node::preflight::{self, Lasts, StartProblem, existing_keys};
 use rustbalance_node::resources::capacity;
+use rustbalance_types::shell;
 use rustbalance_vault::unlock::{Found, Unlocker};
 
 use crate::args::{EXIT_CONFIG, EXIT_FAILED, EXIT_USAGE};
-use crate::importers::escape::{printable_path, shell_word};
+use crate::importers::escape::printable_path;
 use crate::importers::torrc;
-use crate::output::Stdout;
+use crate::output::{Stderr, Stdout};
 use crate::package::{self, PACKAGE_FILE};
 use crate::{configuration, local_backends};
 
@@ -59,7 +60,7 @@ pub(crate) struct CheckArgs {
 /// address that is in use, is a warning: the running service, or systemd on its behalf, may have
 /// bound the address.
 pub(crate) fn run(args: &CheckArgs) -> ExitCode {
-    let mut err = std::io::stderr().lock();
+    let mut err = Stderr;
     // If a write fails, the exit code alone reports the error.
     let code = check(args, &mut Stdout, &mut err).unwrap_or(EXIT_FAILED);
     ExitCode::from(code)
@@ -184,8 +185,8 @@ fn print_error(
 ) -> std::io::Result<u8> {
     writeln!(err, "{error}")?;
     if let Some(file) = file.filter(|file| torrc::is_torrc(file)) {
+        let import = format!("rustbalance import torrc {}", shell::word(file));
         let file = printable_path(file);
-        let import = format!("rustbalance import torrc {}", shell_word(&file));
         writeln!(err, "{file}: this looks like a torrc; convert it with `{import}`")?;
     }
     Ok(EXIT_CONFIG)

@@ -9,6 +9,7 @@ use std::time::Duration;
 use clap::Args;
 use rustbalance_admin::client::{self, AskError};
 use rustbalance_status::EventStatus;
+use rustbalance_types::text::escape_control;
 
 use crate::args::Target;
 use crate::errors::Context as _;
@@ -155,15 +156,7 @@ fn print(events: &[EventStatus], as_json: bool) -> std::io::Result<()> {
 fn format_event(event: &EventStatus) -> String {
     let EventStatus { at, level, service, text, .. } = event;
     let service = service.as_ref().map(|name| format!("{name}: ")).unwrap_or_default();
-    let mut line = format!("{at}  {level:<5}  ");
-    for character in service.chars().chain(text.chars()) {
-        if character.is_control() {
-            line.extend(character.escape_default());
-        } else {
-            line.push(character);
-        }
-    }
-    line
+    escape_control(&format!("{at}  {level:<5}  {service}{text}"))
 }
 
 #[cfg(test)]

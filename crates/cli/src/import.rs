@@ -19,7 +19,7 @@ use crate::importers::first_rustbalance::FirstRustBalance;
 use crate::importers::onionbalance::OnionBalance;
 use crate::importers::{check_result, torrc};
 use crate::key::GOBALANCE_LEAKS;
-use crate::output::Stdout;
+use crate::output::{Stderr, Stdout};
 
 /// The description at the top of `import --help`.
 pub(crate) const LONG: &str = "Convert another program's configuration and print the result, with \
@@ -90,7 +90,7 @@ pub(crate) fn run(args: &ImportArgs) -> ExitCode {
     {
         return install::run(file, without, install);
     }
-    let mut err = std::io::stderr().lock();
+    let mut err = Stderr;
     // If a write fails, the exit code alone reports the error.
     let code = import(&args.command, &mut Stdout, &mut err).unwrap_or(EXIT_FAILED);
     ExitCode::from(code)

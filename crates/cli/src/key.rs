@@ -41,7 +41,7 @@ use crate::limits::{
     CREDENTIALS_FILE_BYTES_MAX, CREDENTIALS_PERIODS_MAX, KEY_FILE_BYTES_MAX, LINE_FILE_BYTES_MAX,
     PERIOD_MINUTES_MAX, PERIOD_MINUTES_MIN,
 };
-use crate::output::Stdout;
+use crate::output::{Stderr, Stdout};
 use crate::passphrase;
 use crate::service_user::ServiceUser;
 
@@ -190,7 +190,7 @@ fn parse_date(text: &str) -> Result<SystemTime, String> {
 
 /// Runs `rustbalance key`. Exits with 0, or with 1 after an error message.
 pub(crate) fn run(args: &KeyArgs) -> ExitCode {
-    let mut err = std::io::stderr().lock();
+    let mut err = Stderr;
     if let Some(group) = args.trusted_group {
         trusted_group::set(group);
     }

@@ -20,6 +20,16 @@
 //! The exit codes are 0 (success), 1 (failure), 64 (wrong command line) and 78 (wrong
 //! configuration). The last two come from `sysexits.h`.
 
+/// Replaces the standard macro in this crate, so that no message bypasses [`output::Stderr`].
+macro_rules! eprint {
+    ($($argument:tt)+) => { $crate::output::write_stderr(format_args!($($argument)+)) };
+}
+
+/// As `eprint!`, with a final newline.
+macro_rules! eprintln {
+    ($($argument:tt)+) => { eprint!("{}\n", format_args!($($argument)+)) };
+}
+
 mod admin;
 mod admission;
 mod allocator;
@@ -79,7 +89,6 @@ mod turbo;
 mod upgrade;
 mod vault;
 
-use std::io::Write as _;
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
@@ -205,12 +214,17 @@ pub fn command() -> clap::Command {
 pub fn main() -> ExitCode {
     let blocked_signals = signals::block();
     allocator::purge_small_ranges();
+    output::redact_panics();
     let parse = |found| Ok((Cli::from_arg_matches(&found)?, argument::is_among_paths(&found)));
     let cli = match command().try_get_matches().and_then(parse) {
         Ok((cli, false)) => cli,
         Ok((_, true)) => return output::fail(EXIT_FAILED, argument::REFUSAL),
         Err(error) if argument::is_quoted_by(&error) => {
             return output::fail(EXIT_USAGE, argument::REFUSAL);
+        }
+        Err(error) if error.use_stderr() && output::StandardStream::Error.is_log() => {
+            eprint!("{error}");
+            return ExitCode::from(exit_code(&error));
         }
         Err(error) => {
             // If the output is closed, the exit code alone reports the error.
@@ -219,8 +233,7 @@ pub fn main() -> ExitCode {
         }
     };
     if let Err(error) = process::no_core_dumps() {
-        // Standard error may be closed; the exit code reports the failure as well.
-        let _ = writeln!(std::io::stderr(), "rustbalance: cannot switch core dumps off: {error}");
+        eprintln!("rustbalance: cannot switch core dumps off: {error}");
         return ExitCode::FAILURE;
     }
     // Only `run` keeps the signals blocked. For other commands, dropping the value unblocks them.

@@ -96,10 +96,10 @@ impl Write for &LogWriter {
 }
 
 /// Queues a message for the operator among the log's lines.
-pub(crate) fn queue_message(text: &dyn std::fmt::Display) {
+pub(crate) fn queue_message(line: &str) {
     if let Some(mut writer) = WRITER.get() {
         // Writing to a `LogWriter` never fails.
-        let _ = writer.write_all(format!("rustbalance: {text}\n").as_bytes());
+        let _ = writer.write_all(line.as_bytes());
     }
 }
 

@@ -12,14 +12,14 @@
 //! Lines at `info` and above also go to the event log ([`crate::event_log`]), which keeps the
 //! newest of them in memory for `rustbalance events`.
 
-use std::io::{IsTerminal as _, Write};
-use std::os::unix::fs::MetadataExt as _;
+use std::io::IsTerminal as _;
 use std::sync::{Arc, OnceLock};
 
 use rustbalance_config::{LogConfig, LogFormat};
 use rustbalance_node::Notice;
 use rustbalance_types::log_book::{Entry, LevelRefused, LogBook};
 use rustbalance_types::redact::{RedactingWriter, scrub};
+use rustbalance_types::text::escape_lines;
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::filter::filter_fn;
 use tracing_subscriber::fmt::writer::EitherWriter;
@@ -33,6 +33,7 @@ use crate::journal::{self, Journal, JournalLayer};
 use crate::limits;
 use crate::log_repeats::RepeatLimiter;
 use crate::log_writer::{self, LogWriter};
+use crate::output::StandardStream;
 
 /// The most detailed level that is logged. At `trace`, arti logs the contents of cells.
 const LEVEL_MAX: LevelFilter =
@@ -91,14 +92,6 @@ fn filter(log: &LogConfig) -> EnvFilter {
     })
 }
 
-/// Whether standard error is connected to the journal. systemd puts the device and inode of the
-/// journal's socket in `$JOURNAL_STREAM` (systemd.exec(5)).
-fn is_journal() -> bool {
-    let Ok(journal) = std::env::var("JOURNAL_STREAM") else { return false };
-    let Ok(opened) = std::fs::metadata("/proc/self/fd/2") else { return false };
-    journal == format!("{}:{}", opened.dev(), opened.ino())
-}
-
 /// Writes log lines, and redacts identifying values except at levels `debug` and `trace`.
 struct WriterByLevel(&'static LogWriter);
 
@@ -122,7 +115,7 @@ impl<'a> MakeWriter<'a> for WriterByLevel {
 pub(crate) fn init(log: &LogConfig) -> Result<(), String> {
     let format = match log.format {
         LogFormat::Auto if std::io::stderr().is_terminal() => LogFormat::Human,
-        LogFormat::Auto if is_journal() => LogFormat::Journald,
+        LogFormat::Auto if StandardStream::Error.is_journal() => LogFormat::Journald,
         LogFormat::Auto => LogFormat::Json,
         chosen => chosen,
     };
@@ -216,7 +209,7 @@ pub(crate) fn inform(text: &dyn std::fmt::Display) {
     match IS_PLAIN_TEXT.get() {
         Some(false) => tracing::info!(target: "rustbalance", "{text}"),
         Some(true) => {
-            log_writer::queue_message(text);
+            log_writer::queue_message(&format_message(text));
             ENTRIES.add(tracing::Level::INFO, None, &text.to_string());
         }
         None => print_stderr(text),
@@ -228,7 +221,7 @@ pub(crate) fn warn(text: &dyn std::fmt::Display) {
     match IS_PLAIN_TEXT.get() {
         Some(false) => tracing::warn!(target: "rustbalance", "{text}"),
         Some(true) => {
-            log_writer::queue_message(&format_args!("warning: {text}"));
+            log_writer::queue_message(&format_message(&format_args!("warning: {text}")));
             ENTRIES.add(tracing::Level::WARN, None, &text.to_string());
         }
         None => print_stderr(&format_args!("warning: {text}")),
@@ -243,13 +236,17 @@ pub(crate) fn notice(prefix: &str, notice: &Notice) {
     }
 }
 
-/// Writes a message directly to standard error. Unlike `eprintln!`, does not panic if standard
-/// error is closed.
+/// Writes a message directly to standard error.
 pub(crate) fn print_stderr(text: &dyn std::fmt::Display) {
+    eprint!("{}", format_message(text));
+}
+
+/// Formats a message of `run` for standard error.
+fn format_message(text: &dyn std::fmt::Display) -> String {
     let text = format!("rustbalance: {text}\n");
     // Anything but a terminal may be a log, which is stored and which others read.
-    let text = if std::io::stderr().is_terminal() { text.as_str().into() } else { scrub(&text) };
-    let _ = std::io::stderr().write_all(text.as_bytes());
+    let is_log = !std::io::stderr().is_terminal() || StandardStream::Error.is_log();
+    escape_lines(&if is_log { scrub(&text) } else { text.as_str().into() })
 }
 
 #[cfg(test)]

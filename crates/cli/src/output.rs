@@ -1,7 +1,9 @@
 //! The output that subcommands share: error messages with their exit codes, requests to the admin
 //! socket whose answer is printed, and the formats of tables and their cells.
 
-use std::fmt::Display;
+mod filter;
+
+use std::fmt::{self, Display};
 use std::io::{self, Write};
 use std::path::Path;
 use std::process::ExitCode;
@@ -10,7 +12,10 @@ use std::sync::OnceLock;
 use rustbalance_admin::client::AskError;
 use rustbalance_status::view::format_bytes;
 pub(crate) use rustbalance_status::view::variant_name;
+use rustbalance_types::text::escape_control;
+use zeroize::Zeroizing;
 
+pub(crate) use self::filter::{StandardStream, redact_panics};
 use crate::args::{EXIT_FAILED, Target};
 use crate::target::socket;
 
@@ -32,7 +37,7 @@ impl<T: Copy> TextTable<T> {
     pub(crate) fn column<C: Display>(mut self, title: &str, cell: impl Fn(T) -> C) -> TextTable<T> {
         self.rows[0].push(title.to_owned());
         for (row, item) in self.rows[1..].iter_mut().zip(&self.items) {
-            row.push(cell(*item).to_string());
+            row.push(escape_control(&cell(*item).to_string()));
         }
         self
     }
@@ -49,17 +54,45 @@ pub(crate) struct Stdout;
 
 impl Write for Stdout {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        unless_reader_has_left(io::stdout().write(bytes), bytes.len())
+        let written = io::stdout().write_all(&StandardStream::Output.filter(bytes));
+        unless_reader_has_left(written).map(|()| bytes.len())
+    }
+
+    fn write_fmt(&mut self, text: fmt::Arguments<'_>) -> io::Result<()> {
+        // The default method writes in pieces, which could split an onion address.
+        self.write_all(Zeroizing::new(text.to_string()).as_bytes())
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        unless_reader_has_left(io::stdout().flush(), ())
+        unless_reader_has_left(io::stdout().flush())
     }
 }
 
-fn unless_reader_has_left<T>(result: io::Result<T>, otherwise: T) -> io::Result<T> {
+/// Standard error. In this crate, `eprintln!` and `eprint!` write to it too.
+pub(crate) struct Stderr;
+
+impl Write for Stderr {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        io::stderr().write_all(&StandardStream::Error.filter(bytes)).map(|()| bytes.len())
+    }
+
+    fn write_fmt(&mut self, text: fmt::Arguments<'_>) -> io::Result<()> {
+        self.write_all(text.to_string().as_bytes())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Writes to [`Stderr`]. If that is closed, the exit code alone reports an error.
+pub(crate) fn write_stderr(text: fmt::Arguments<'_>) {
+    let _ = Stderr.write_fmt(text);
+}
+
+fn unless_reader_has_left(result: io::Result<()>) -> io::Result<()> {
     match result {
-        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(otherwise),
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         other => other,
     }
 }
@@ -141,7 +174,7 @@ pub(crate) fn or_dash(value: Option<impl Display>) -> String {
 
 /// Returns a text without control characters, or `-` if it is unknown.
 pub(crate) fn text_or_dash(text: Option<&str>) -> String {
-    text.unwrap_or("-").replace(char::is_control, "?")
+    escape_control(text.unwrap_or("-"))
 }
 
 /// Formats a byte count with a decimal unit, or `-` if it is unknown.

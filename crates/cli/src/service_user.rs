@@ -21,6 +21,7 @@ use nix::sys::wait::waitpid;
 use nix::unistd::{
     ForkResult, Gid, Uid, User, fork, geteuid, getgrouplist, setgroups, setresgid, setresuid,
 };
+use rustbalance_types::shell;
 use rustbalance_types::state_dir::{SYSTEM_STATE_DIR, StateDir, StateDirError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -55,7 +56,8 @@ impl ServiceUser {
         let directory = state_dir.metadata().map_err(|error| {
             anyhow!(
                 "cannot find {shown}: {error}; make it for the service's user, as in `install -d \
-                 -m 700 -o rustbalance -g rustbalance {shown}`"
+                 -m 700 -o rustbalance -g rustbalance {}`",
+                shell::path(state_dir)
             )
         })?;
         let uid = Uid::from_raw(directory.uid());

@@ -296,5 +296,5 @@ fn wait_briefly<T>(mut check: impl FnMut() -> Option<T>) -> Option<T> {
 
 fn print(line: &str) {
     // A closed standard output does not affect the upgrade.
-    let _ = writeln!(std::io::stdout(), "{line}");
+    let _ = writeln!(crate::output::Stdout, "{line}");
 }

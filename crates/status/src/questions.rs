@@ -8,6 +8,7 @@
 use std::time::SystemTime;
 
 use rustbalance_types::histogram::Percentiles;
+use rustbalance_types::text::escape_control;
 
 use crate::view::{ShownBackendState, StateGrade, age, format_seconds, is_stale, tightening_text};
 use crate::{
@@ -42,7 +43,7 @@ impl QuestionReply {
     pub fn line(&self) -> String {
         let facts = self.facts.iter().map(|(label, value)| format!("; {label}: {value}"));
         let line = format!("{}{}", self.headline, facts.collect::<String>());
-        line.replace(char::is_control, "?")
+        escape_control(&line)
     }
 }
 

@@ -1,5 +1,6 @@
 //! Whether the process runs with the configuration that it was last given.
 
+use rustbalance_types::text::escape_control;
 use serde::{Deserialize, Serialize};
 
 /// What the reloads have left unapplied. A restart or an upgrade begins with no field set.
@@ -22,7 +23,7 @@ impl ReloadStatus {
     pub(crate) fn warnings(&self) -> Vec<String> {
         let failure = self.failed_at.as_ref().map(|at| {
             let problem = self.problem.as_deref().unwrap_or("see the log");
-            format!("the reload at {at} failed: {}", problem.replace(char::is_control, "?"))
+            format!("the reload at {at} failed: {}", escape_control(problem))
         });
         let restart = (!self.needs_restart.is_empty())
             .then(|| format!("restart or upgrade to apply {}", self.needs_restart.join(", ")));

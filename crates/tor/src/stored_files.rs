@@ -11,8 +11,8 @@ use fs_mistrust::{Error as MistrustError, Verifier};
 use nix::unistd::{AccessFlags, access, geteuid};
 use rustbalance_link::CoreRuntime;
 use rustbalance_link::rtcompat::without_spawning;
-use rustbalance_types::bounded_file;
 use rustbalance_types::limits::STATE_FILE_BYTES_MAX;
+use rustbalance_types::{bounded_file, shell};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tor_guardmgr::vanguards::VanguardMgr;
@@ -25,7 +25,10 @@ use crate::config::{ArtiSettings, report};
 #[derive(Debug, thiserror::Error)]
 pub enum ArtiFileError {
     /// Other users have rights that arti does not allow.
-    #[error("{path} is open to other users (mode {mode:03o}); run: chmod -R {users}= {folder}")]
+    #[error(
+        "{path} is open to other users (mode {mode:03o}); run: chmod -R {users}= {}",
+        shell::path(.folder)
+    )]
     Open {
         /// The file or directory.
         path: PathBuf,
@@ -37,7 +40,11 @@ pub enum ArtiFileError {
         folder: PathBuf,
     },
     /// Another user owns a file.
-    #[error("{path} belongs to another user (uid {owner}); run: chown -R {} {folder}", geteuid())]
+    #[error(
+        "{path} belongs to another user (uid {owner}); run: chown -R {} {}",
+        geteuid(),
+        shell::path(.folder)
+    )]
     Owner {
         /// The file or directory.
         path: PathBuf,
@@ -48,8 +55,10 @@ pub enum ArtiFileError {
     },
     /// This user lacks a right.
     #[error(
-        "cannot use {path}: {source}; run: chown -R {} {folder} && chmod -R u+rwX {folder}",
-        geteuid()
+        "cannot use {path}: {source}; run: chown -R {} {} && chmod -R u+rwX {}",
+        geteuid(),
+        shell::path(.folder),
+        shell::path(.folder)
     )]
     Access {
         /// The file or directory.

@@ -22,7 +22,7 @@ use nix::unistd::{AccessFlags, access};
 
 use crate::clock;
 use crate::disk_space::{DiskSpace, is_lack_of_room};
-use crate::{mounts, no_follow, trusted_group, whole_file};
+use crate::{mounts, no_follow, shell, trusted_group, whole_file};
 
 /// The system-wide state directory.
 pub const SYSTEM_STATE_DIR: &str = "/var/lib/rustbalance";
@@ -131,7 +131,7 @@ fn owner_fix(path: &Path, owner: u32, our_uid: u32) -> String {
         _ if is_new_volume(path) => volume_fix(path),
         _ => format!(
             "run: chown -R {our_uid} {}; or name another state_dir{}",
-            path.display(),
+            shell::path(path),
             trusted_group::advice(path)
         ),
     }
@@ -144,7 +144,7 @@ fn mode_fix(path: &Path, mode: u32) -> String {
         return volume_fix(path);
     }
     let other_way = if mode & 0o007 == 0 { trusted_group::advice(path) } else { String::new() };
-    format!("run: chmod 700 {}{other_way}", path.display())
+    format!("run: chmod 700 {}{other_way}", shell::path(path))
 }
 
 /// Whether `path` is a mount point that has no state yet, and in which this user may make files.
@@ -382,6 +382,7 @@ mod tests {
         let to_root = owner_fix(path, 33, 0);
         assert!(to_root.contains("sudo -u '#33'") && !to_root.contains("chown"), "{to_root}");
         assert!(owner_fix(path, 33, 1000).contains("chown -R 1000 /var/lib/rustbalance"));
+        assert!(owner_fix(Path::new("/a $b"), 33, 1000).contains("chown -R 1000 '/a $b';"));
     }
 
     #[test]

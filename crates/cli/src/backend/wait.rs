@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Result, bail, ensure};
 use rustbalance_admin::{BackendCommand, BackendRequest, client};
 use rustbalance_status::{BackendState, BackendStatus, FullStatus};
+use rustbalance_types::text::escape_control;
 
 use crate::limits;
 
@@ -33,7 +34,7 @@ pub(super) fn until_done(socket: &Path, request: &BackendRequest) -> Result<()> 
     let mut said = String::new();
     while let Some(obstacle) = obstacle(&client::status(socket)?, request)? {
         if obstacle != said {
-            eprintln!("waiting: {}", obstacle.replace(char::is_control, "?"));
+            eprintln!("waiting: {}", escape_control(&obstacle));
             said = obstacle;
         }
         std::thread::sleep(Duration::from_millis(limits::BACKEND_POLL_MS));

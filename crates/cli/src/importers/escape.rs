@@ -4,14 +4,9 @@
 
 use std::path::Path;
 
-use crate::limits::TORRC_SHOWN_CHARS_MAX;
+use rustbalance_types::text::{escape_control, is_printable};
 
-/// Whether `character` can be printed without escaping.
-fn is_printable(character: char) -> bool {
-    // `escape_debug` leaves a printable character unchanged. But it escapes a combining mark at the
-    // start of a string, so an `a` is put in front.
-    matches!(character, ' '..='~') || format!("a{character}").escape_debug().count() == 2
-}
+use crate::limits::TORRC_SHOWN_CHARS_MAX;
 
 /// Whether all of `text` can be printed without escaping. U+FFFD counts as unprintable, because it
 /// stands for bytes of the input that were not UTF-8.
@@ -22,15 +17,9 @@ pub(super) fn is_printable_text(text: &str) -> bool {
 /// Returns `text` as one line for a comment or a message. Unprintable characters are escaped, and
 /// a long text is cut off with `...`.
 pub(crate) fn printable(text: &str) -> String {
-    let mut out = String::new();
     let mut characters = text.chars();
-    for character in characters.by_ref().take(TORRC_SHOWN_CHARS_MAX) {
-        if is_printable(character) {
-            out.push(character);
-        } else {
-            out.extend(character.escape_default());
-        }
-    }
+    let shown: String = characters.by_ref().take(TORRC_SHOWN_CHARS_MAX).collect();
+    let mut out = escape_control(&shown);
     if characters.next().is_some() {
         out.push_str("...");
     }
@@ -40,14 +29,4 @@ pub(crate) fn printable(text: &str) -> String {
 /// Returns `path` as one line for a comment or a message: escaped, and cut off if it is long.
 pub(crate) fn printable_path(path: &Path) -> String {
     printable(&path.to_string_lossy())
-}
-
-/// Quotes `text` if necessary, so that a shell reads it as one word. It does not escape unprintable
-/// characters, so the caller must have refused or escaped them.
-pub(crate) fn shell_word(text: &str) -> String {
-    if text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-+".contains(c)) {
-        text.to_owned()
-    } else {
-        format!("'{}'", text.replace('\'', r"'\''"))
-    }
 }

@@ -22,9 +22,10 @@ use rustbalance_config::shown::{quoted, quoted_path};
 use rustbalance_onion::config::RemoteConfig;
 use rustbalance_onion::limits::INTRO_POINTS_PER_INSTANCE_DEFAULT;
 use rustbalance_proxy::config::BackendAddress;
+use rustbalance_types::shell;
 use toml::{Table, Value};
 
-use super::escape::{printable_path, shell_word};
+use super::escape::printable_path;
 use super::resolve_path;
 use crate::limits::{BACKEND_CONNECT_SECONDS_MAX, INTRO_POINTS_MAX, REMOTES_MAX};
 
@@ -154,7 +155,7 @@ impl FirstRustBalance {
             Some(converted_key) => {
                 writeln!(out, "# It was a bare seed of 32 bytes. Bring it into tor's form once:")?;
                 let [from, to] =
-                    [&self.key, converted_key].map(|path| shell_word(&printable_path(path)));
+                    [&self.key, converted_key].map(|path| shell::word(printable_path(path)));
                 writeln!(out, "#   rustbalance key import {from} {to}")?;
                 writeln!(out, "key = {}", quoted_path(converted_key))?;
             }

@@ -6,6 +6,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{bail, ensure};
+use rustbalance_types::shell;
 use rustbalance_vault::OnionAddress;
 use rustbalance_vault::import::ARTI_KEY_FILE;
 
@@ -67,7 +68,8 @@ pub(super) fn check_unwritable(directory: &Path) -> anyhow::Result<()> {
     let shown = printable_path(directory);
     ensure!(
         directory.metadata().with_context(|| shown.clone())?.mode() & 0o022 == 0,
-        "{shown}: other users can write to it; see what they changed, and chmod 700 it"
+        "{shown}: other users can write to it; see what they changed, and run `chmod 700 {}`",
+        shell::path(directory)
     );
     Ok(())
 }

@@ -12,6 +12,7 @@ use std::path::Path;
 use anyhow::{anyhow, ensure};
 use rustbalance_types::bounded_file;
 use rustbalance_types::secret;
+use rustbalance_types::shell;
 use rustbalance_vault::client_keys::{self, ClientFile};
 use rustbalance_vault::{KeyError, KeyFormat, MasterKey, OnionAddress, file, import};
 use zeroize::Zeroizing;
@@ -198,7 +199,8 @@ fn read_master_key(
     );
     ensure!(
         key_metadata.mode() & 0o077 == 0,
-        "key {shown_key}: other users have access to it; chmod 600 it"
+        "key {shown_key}: other users have access to it; run `chmod 600 {}`",
+        shell::path(path)
     );
     let parsed = if path.ends_with(TOR_KEY_FILE) {
         // tor reads no other form from this file, so any other is not the key that it has served.

@@ -5,6 +5,7 @@ use std::cmp::Ordering;
 
 use rustbalance_admin::BackendRequest;
 use rustbalance_status::view::StateGrade;
+use rustbalance_types::text::escape_control;
 
 /// The kind of state that a cell shows. It determines the cell's colour.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -37,9 +38,9 @@ pub(super) struct TableCell {
 }
 
 impl TableCell {
-    /// Returns a text cell. Control characters, which could move the cursor, are replaced by `?`.
+    /// Returns a text cell. Control characters, which could move the cursor, are escaped.
     pub(super) fn text(text: &str, tone: Tone) -> TableCell {
-        TableCell { text: text.replace(char::is_control, "?"), sort_value: None, tone }
+        TableCell { text: escape_control(text), sort_value: None, tone }
     }
 
     /// Returns a text cell that sorts by `sort_value`, the largest first.
@@ -177,6 +178,6 @@ mod tests {
 
     #[test]
     fn text_from_elsewhere_cannot_move_the_cursor() {
-        assert_eq!(TableCell::text("a\u{1b}[2J\nb", Tone::Plain).text, "a?[2J?b");
+        assert_eq!(TableCell::text("a\u{1b}[2J\nb", Tone::Plain).text, r"a\u{1b}[2J\nb");
     }
 }

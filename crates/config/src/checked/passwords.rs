@@ -5,6 +5,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use rustbalance_types::bounded_file::read_text;
+use rustbalance_types::shell;
 use rustbalance_vault::file;
 
 use crate::full::FullConfig;
@@ -22,10 +23,11 @@ pub fn password_problems(config: &FullConfig) -> Vec<String> {
     let torrc = config.ctor.extra_torrc.as_deref().filter(|path| has_torrc_password(path));
     let exposed = own_file.into_iter().chain(torrc).filter(|path| is_world_readable(path));
     let problem = |path: &Path| {
+        let quoted = shell::path(path);
         let path = path.display();
         format!(
             "{path} has a proxy's password, and all users can read it; give it to the \
-             service's group, as in `chgrp rustbalance {path}; chmod 640 {path}`"
+             service's group, as in `chgrp rustbalance {quoted}; chmod 640 {quoted}`"
         )
     };
     exposed.map(problem).collect()

@@ -3,6 +3,7 @@
 
 use rustbalance_cluster::keys::vault::storage::Unconfirmed;
 use rustbalance_cluster::membership::CommandError;
+use rustbalance_types::text::escape_control;
 
 use super::local_node::LocalNode;
 
@@ -70,7 +71,7 @@ pub(super) fn judge(
     let list = |mut names: Vec<String>| {
         names.sort();
         names.dedup();
-        (!names.is_empty()).then(|| names.join(", ").replace(char::is_control, "?"))
+        (!names.is_empty()).then(|| escape_control(&names.join(", ")))
     };
     let warning = list(nodes.unreached).map(|nodes| {
         format!("NOT REACHED: {nodes}; a node goes on as before until it hears of this")

@@ -16,14 +16,13 @@ use rustbalance_config::node_settings::NodeSettings;
 use rustbalance_config::{DASHBOARD_SERVICE, FullConfig};
 use rustbalance_proxy::config::PortTarget;
 use rustbalance_status::FullStatus;
-use rustbalance_types::clock;
+use rustbalance_types::{clock, shell};
 
 use super::installation::{Installation, check_listen, set_node, systemctl, wait_for_node};
 use crate::args::Target;
 use crate::cluster::args::JoinArgs;
 use crate::config_file::format_tables;
 use crate::errors::Context as _;
-use crate::importers::escape::shell_word;
 use crate::limits::CONFIRMATION_BYTES_MAX;
 use crate::output::print_stdout;
 use crate::target::refuse_other_process;
@@ -80,7 +79,7 @@ pub(crate) fn run(text: &str, args: &JoinArgs, target: &Target) -> anyhow::Resul
             "this node has not joined yet: {} `rustbalance run --config {}` as the service's \
              user, and repeat this command",
             if is_running { "restart" } else { "start" },
-            shell_word(&file.path().to_string_lossy())
+            shell::path(file.path())
         );
     }
     user.run((text.to_owned(), &config), |(text, config)| {

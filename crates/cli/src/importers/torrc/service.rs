@@ -11,11 +11,12 @@ use std::path::{Path, PathBuf};
 use rustbalance_config::DASHBOARD_SERVICE;
 use rustbalance_config::tor_pow::queue_rate_and_burst;
 use rustbalance_onion::frontend::NO_PUZZLE;
+use rustbalance_types::shell;
 
 use super::ports::TorrcPorts;
 use super::report::{TorrcLine, TorrcReport};
 use super::{ob_config, values};
-use crate::importers::escape::{is_printable_text, printable, shell_word};
+use crate::importers::escape::{is_printable_text, printable};
 use crate::importers::service_name::may_reveal_address;
 use crate::importers::{AUTHORIZED_CLIENTS, client_files};
 use crate::limits::{
@@ -141,7 +142,7 @@ impl TorrcService {
             }
         }
         ports.write(settings.get(EXPORT_CIRCUIT_ID) == 1, &mut text);
-        let quoted_directory = shell_word(&directory.to_string_lossy());
+        let quoted_directory = shell::word(&directory);
         let key_import_command =
             format!("rustbalance key import {quoted_directory} {name}/master.key");
         Some(TorrcService { name, directory, key_import_command, text })
@@ -206,7 +207,7 @@ impl<'lines> TorrcSettings<'lines> {
         let Some((1, line)) = self.0.get(ONIONBALANCE_INSTANCE) else { return None };
         let masters = ob_config::master_addresses(directory);
         let masters = masters.map_err(|problem| report.refuse(line, problem)).ok()?;
-        Some(format!("master_onion_addresses = {masters:?}\n"))
+        Some(format!("master_onion_addresses = {}\n", toml::Value::from(masters)))
     }
 
     /// Returns the option's value, or tor's default.
