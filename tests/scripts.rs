@@ -35,7 +35,7 @@ fn bash(directory: &Path, commands: &str) -> (bool, String) {
 /// What scripts/test reads from this output: tests passed and failed, the names of those that have
 /// failed, and why some were skipped.
 fn read(directory: &Directory, out: &str) -> String {
-    std::fs::write(directory.path().join("log"), out).expect("it is writable");
+    std::fs::write(directory.path().join("log"), out).expect("the directory is writable");
     let commands = "echo $(sum_of passed log) $(sum_of failed log) \\
         / $(failed_of log) / $(reasons_of SKIPPED log)";
     let (worked, said) = bash(directory.path(), commands);
@@ -100,7 +100,7 @@ fn what_was_skipped_is_counted_by_reason() {
                SKIPPED: there is no ring (EPERM) [b::c]\ntest b::c ... ok\n\
                SKIPPED: this user is not root [d]\n\
                SKIPPED IN PART: no mounts [e]\ntest result: ok. 5 passed; 0 failed\n";
-    std::fs::write(directory.path().join("log"), log).expect("it is writable");
+    std::fs::write(directory.path().join("log"), log).expect("the directory is writable");
     let commands = "for words in SKIPPED 'SKIPPED IN PART'; do
         mapfile -t all < <(reasons_of \"$words\" log)
         printf '%d: %s\n' ${#all[@]} \"$(counted \"${all[@]}\")\"
@@ -129,7 +129,7 @@ fn an_installation_leaves_enabled_only_what_was_enabled_before() {
 fn a_warning_of_the_compiler_or_of_a_lint_fails_each_time() {
     let directory = Directory::new("warning");
     let write = |name: &str, text: &str| {
-        std::fs::write(directory.path().join(name), text).expect("it is writable");
+        std::fs::write(directory.path().join(name), text).expect("the directory is writable");
     };
     let package = "[package]\nname = \"small\"\nedition = \"2024\"\n[workspace]\n";
     write("Cargo.toml", &format!("{package}[lib]\npath = \"small.rs\"\n"));
@@ -170,7 +170,7 @@ fn a_lint_or_the_format_fails_ci_and_not_the_readmes_command_which_shares_cargos
     let run = |code: &str, command: &str| {
         let file = directory.path().join("small.rs");
         if std::fs::read_to_string(&file).ok().as_deref() != Some(code) {
-            std::fs::write(file, code).expect("it is writable");
+            std::fs::write(file, code).expect("the file is writable");
         }
         let environment = "unset CI RUSTC_WORKSPACE_WRAPPER; PATH=$PWD/bin:$PATH";
         bash(directory.path(), &format!("{environment} {command}"))
@@ -194,7 +194,7 @@ fn a_lint_or_the_format_fails_ci_and_not_the_readmes_command_which_shares_cargos
     assert!(passes, "{said}");
     // A test that a plain `cargo test` leaves out is linted too.
     let left_out = directory.path().join("tests/scripts.rs");
-    std::fs::write(left_out, "fn unused() {}\n").expect("it is writable");
+    std::fs::write(left_out, "fn unused() {}\n").expect("the file is writable");
     let (passes, said) = run("pub fn f() {}\n", ".ci/run --build");
     assert!(!passes && said.contains("FAIL  build"), "{said}");
 }
@@ -251,7 +251,7 @@ fn without_dpkg_the_programs_suffice_and_only_missing_ones_are_named() {
         ensure_packages "${PACKAGES_TO_BUILD[@]}" "${PACKAGES_TO_RUN[@]}" \
             "${PACKAGES_OF_PEERS[@]}" "${PACKAGES_OF_CHECKS[@]}""#;
     assert_eq!(bash(directory.path(), ensure), (true, String::new()));
-    std::fs::remove_file(directory.path().join("bin/ip")).expect("it was linked");
+    std::fs::remove_file(directory.path().join("bin/ip")).expect("the link exists");
     let (passes, said) = bash(directory.path(), ensure);
     assert!(!passes && said.ends_with("again: iproute2\n"), "{said}");
     // pkg-config looks for OpenSSL in an empty directory.
@@ -271,14 +271,15 @@ fn only_a_package_of_debian_12_has_the_plain_revision() {
         ("ID=ubuntu\nVERSION_CODENAME=\"noble\"\n", "+noble\n"),
         ("ID=debian\n", "+local\n"),
     ] {
-        std::fs::write(directory.path().join("os-release"), system).expect("it is writable");
+        std::fs::write(directory.path().join("os-release"), system)
+            .expect("the directory is writable");
         assert_eq!(bash(directory.path(), "package_suffix os-release"), (true, suffix.to_owned()));
     }
 }
 
 /// Files below `directory` that a shell runs, by their first line, and what they read in.
 fn shell_scripts(directory: &Path, found: &mut Vec<PathBuf>) {
-    for entry in std::fs::read_dir(directory).expect("it is readable").flatten() {
+    for entry in std::fs::read_dir(directory).expect("the directory is readable").flatten() {
         let (path, name) = (entry.path(), entry.file_name());
         let kind = entry.file_type().expect("the file system tells");
         if kind.is_dir() && name != "target" && name != ".git" && name != "node_modules" {

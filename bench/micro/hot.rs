@@ -120,7 +120,7 @@ fn descriptors(criterion: &mut Criterion) {
             bencher.iter(|| {
                 let chance = &mut rand::rng();
                 let built = descriptor::build(&keys, &points, 7, &offer, &params, now, chance);
-                built.expect("it can be built").text().len()
+                built.expect("the descriptor can be built").text().len()
             });
         });
     }
@@ -189,7 +189,7 @@ impl IncomingStream for Asking {
 /// A backend that sends [`BODY_BYTES`] to each client that connects.
 fn backend() -> std::net::SocketAddr {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("loopback has ports");
-    let address = listener.local_addr().expect("it is bound");
+    let address = listener.local_addr().expect("the listener is bound");
     std::thread::spawn(move || {
         let body = vec![5_u8; BODY_BYTES];
         for mut stream in listener.incoming().flatten() {

@@ -91,7 +91,7 @@ fn thread_cpu() -> Duration {
 /// A listener, and where it listens.
 fn listen() -> (TcpListener, SocketAddr) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("loopback has ports");
-    let address = listener.local_addr().expect("it is bound");
+    let address = listener.local_addr().expect("the listener is bound");
     (listener, address)
 }
 
@@ -104,10 +104,10 @@ async fn pairs(kind: Kind, count: usize) -> Vec<(impl AsyncRead + Unpin, impl As
         // Both ends in this thread: the kernel finishes the handshake before anybody accepts.
         let near = match kind {
             Kind::Tokio => Stream::Tcp(tokio_stream(address).await),
-            _ => connect_tcp(address).await.expect("it listens"),
+            _ => connect_tcp(address).await.expect("the far end listens"),
         };
         let (far, _) = listener.accept().expect("somebody has connected");
-        far.set_nodelay(true).expect("it is TCP");
+        far.set_nodelay(true).expect("the socket is TCP");
         let far = adopt(kind, far).await;
         let (mut read, mut write) = far.into_split();
         kind.spawn(async move {
@@ -125,8 +125,8 @@ async fn pairs(kind: Kind, count: usize) -> Vec<(impl AsyncRead + Unpin, impl As
 
 /// Connect with tokio.
 async fn tokio_stream(address: SocketAddr) -> tokio::net::TcpStream {
-    let stream = tokio::net::TcpStream::connect(address).await.expect("it listens");
-    stream.set_nodelay(true).expect("it is TCP");
+    let stream = tokio::net::TcpStream::connect(address).await.expect("the far end listens");
+    stream.set_nodelay(true).expect("the socket is TCP");
     stream
 }
 
@@ -135,7 +135,7 @@ async fn adopt(kind: Kind, socket: std::net::TcpStream) -> Stream {
     if matches!(kind, Kind::Ring | Kind::Epoll) {
         return Stream::Ring(ring::Socket::adopt(socket.into()).expect("a ring is here"));
     }
-    socket.set_nonblocking(true).expect("it can be");
+    socket.set_nonblocking(true).expect("the socket is open");
     Stream::Tcp(tokio::net::TcpStream::from_std(socket).expect("tokio is here"))
 }
 
@@ -150,8 +150,8 @@ fn echo(kind: Kind, connections: usize, requests: u64, bytes: usize) -> (Duratio
         let clients = pairs.into_iter().map(|(mut read, mut write)| async move {
             let (sent, mut received) = (vec![7; bytes], vec![0; bytes]);
             for _ in 0..requests {
-                write.write_all(&sent).await.expect("it is connected");
-                read.read_exact(&mut received).await.expect("it is connected");
+                write.write_all(&sent).await.expect("the stream is open");
+                read.read_exact(&mut received).await.expect("the stream is open");
             }
         });
         futures::future::join_all(clients).await;
@@ -166,10 +166,10 @@ async fn echo_monoio(connections: usize, requests: u64, bytes: usize) -> (Durati
     let (listener, address) = listen();
     let mut clients = Vec::new();
     for _ in 0..connections {
-        let near = TcpStream::connect(address).await.expect("it listens");
-        near.set_nodelay(true).expect("it is TCP");
+        let near = TcpStream::connect(address).await.expect("the far end listens");
+        near.set_nodelay(true).expect("the socket is TCP");
         let (far, _) = listener.accept().expect("somebody has connected");
-        far.set_nodelay(true).expect("it is TCP");
+        far.set_nodelay(true).expect("the socket is TCP");
         let mut far = TcpStream::from_std(far).expect("monoio is here");
         monoio::spawn(async move {
             let mut buffer = Vec::with_capacity(16_384);
@@ -193,10 +193,10 @@ async fn echo_monoio(connections: usize, requests: u64, bytes: usize) -> (Durati
         let (mut sent, mut received) = (vec![7; bytes], vec![0; bytes]);
         for _ in 0..requests {
             let (written, given_back) = near.write_all(sent).await;
-            written.expect("it is connected");
+            written.expect("the stream is open");
             sent = given_back;
             let (read, given_back) = near.read_exact(received).await;
-            read.expect("it is connected");
+            read.expect("the stream is open");
             received = given_back;
         }
     });
@@ -249,7 +249,7 @@ fn wake(criterion: &mut Criterion) {
         }
         let elapsed = clock::since(started);
         drop(there);
-        core.join().expect("it does not panic");
+        core.join().expect("no core panics");
         elapsed
     });
 }

@@ -104,7 +104,8 @@ impl Directory {
         protocols: &str,
     ) -> Directory {
         let hours =
-            now.duration_since(SystemTime::UNIX_EPOCH).expect("it is later").as_secs() / 3600;
+            now.duration_since(SystemTime::UNIX_EPOCH).expect("the clock is after 1970").as_secs()
+                / 3600;
         let [after, fresh, until] = [0, 1, 3].map(|more| date(hours + more));
         let [previous, current] = [1, 2].map(|byte| STANDARD.encode([byte; 32]));
         let mut consensus = format!(
@@ -143,15 +144,17 @@ impl Directory {
         let sources = self.consensus.lines().filter_map(|line| line.strip_prefix("dir-source "));
         let sources = sources.filter(|line| !line.contains("-legacy "));
         let authorities: Vec<&str> = sources.filter_map(|line| line.split(' ').nth(1)).collect();
-        let (fallbacks, _) =
-            rustbalance_lab::NO_NETWORK.split_once("v3idents").expect("it has some");
+        let (fallbacks, _) = rustbalance_lab::NO_NETWORK
+            .split_once("v3idents")
+            .expect("the tables name authorities");
         format!("{fallbacks}v3idents = {authorities:?}\n")
     }
 
     /// Returns [`Directory::arti_tables`] and `more_tables` as the table `arti`.
     pub fn arti_table(&self, more_tables: &str) -> toml::Table {
-        let tables: toml::Table = (self.arti_tables() + more_tables).parse().expect("it is TOML");
-        tables["arti"].as_table().expect("it is a table").clone()
+        let tables: toml::Table =
+            (self.arti_tables() + more_tables).parse().expect("the tables are TOML");
+        tables["arti"].as_table().expect("[arti] is a table").clone()
     }
 
     /// Makes arti's cache below `state_dir`, with the consensus and these microdescriptors.
@@ -160,7 +163,8 @@ impl Directory {
         made.expect("the place is writable");
         let [state, cache] = ["arti/state", "arti/cache"].map(|name| state_dir.join(name));
         let config = TorClientConfigBuilder::from_directories(state, cache).build();
-        let config = config.expect("it is valid").dir_mgr_config().expect("it is complete");
+        let config =
+            config.expect("the tables are valid").dir_mgr_config().expect("no key is missing");
         let _ = rustbalance_types::tls::provider().install_default();
         let runtime = PreferredRuntime::create().expect("threads can be had");
         DirMgrStore::new(&config, runtime, false).expect("arti makes its tables");
@@ -169,7 +173,7 @@ impl Directory {
         let blob = config.cache_dir.join("dir_blobs/consensus");
         let blob = options.write(true).create_new(true).mode(0o600).open(blob);
         blob.and_then(|mut blob| blob.write_all(self.consensus.as_bytes()))
-            .expect("it is writable");
+            .expect("the cache is writable");
         let [after, fresh, until] =
             ["valid-after", "fresh-until", "valid-until"].map(|key| value(&self.consensus, key));
         let database = database(state_dir);
@@ -183,7 +187,7 @@ impl Directory {
         for text in &self.certificates {
             let lines = text.lines().skip_while(|line| *line != "dir-signing-key").skip(2);
             let key: String = lines.take_while(|line| !line.starts_with('-')).collect();
-            let key = hex(&Sha1::digest(STANDARD.decode(key).expect("it is PEM")));
+            let key = hex(&Sha1::digest(STANDARD.decode(key).expect("the key is PEM")));
             let row = (value(text, "fingerprint").to_lowercase(), key, after, NEVER, text);
             let done = database.execute("INSERT OR IGNORE INTO Authcerts VALUES (?,?,?,?,?)", row);
             done.expect("this is arti's table");
@@ -199,18 +203,18 @@ impl Directory {
         });
         let trusted = |certificate: &AuthCert| authorities.contains(certificate.id_fingerprint());
         let certificates: Vec<AuthCert> = certificates.filter(trusted).collect();
-        let (_, _, consensus) = MdConsensus::parse(&self.consensus).expect("it is a consensus");
+        let (_, _, consensus) = MdConsensus::parse(&self.consensus).expect("the consensus parses");
         let consensus = consensus.dangerously_assume_timely().set_n_authorities(authorities.len());
         consensus.check_signature(&certificates).is_ok()
     }
 
     /// The consensus with these microdescriptors, as arti has it before it computes its rings.
     pub fn partial(&self, microdescs: &[String]) -> PartialNetDir {
-        let (_, _, consensus) = MdConsensus::parse(&self.consensus).expect("it is a consensus");
+        let (_, _, consensus) = MdConsensus::parse(&self.consensus).expect("the consensus parses");
         let consensus = consensus.dangerously_assume_timely().dangerously_assume_wellsigned();
         let mut partial = PartialNetDir::new(consensus, None);
         for text in microdescs {
-            partial.add_microdesc(MicrodescAndHash::parse(text).expect("it is a microdescriptor"));
+            partial.add_microdesc(MicrodescAndHash::parse(text).expect("a microdescriptor parses"));
         }
         partial
     }
@@ -245,7 +249,11 @@ fn certificate(identity: &KeyPair, signing: &KeyPair, hours: u64) -> String {
 
 /// What follows a keyword in a document.
 fn value<'a>(document: &'a str, keyword: &str) -> &'a str {
-    document.lines().find_map(|line| line.strip_prefix(keyword)).expect("it has the line").trim()
+    document
+        .lines()
+        .find_map(|line| line.strip_prefix(keyword))
+        .expect("the document has the line")
+        .trim()
 }
 
 /// So many hours after the epoch, as documents write it.

@@ -45,7 +45,8 @@ fn the_cpu_goes_to_data_cores() {
 
 /// Starts strace(1) on the threads of the two data cores. The calls go to its standard error.
 fn trace(service: &Process) -> Program {
-    let tasks = std::fs::read_dir(format!("/proc/{}/task", service.pid())).expect("it runs");
+    let tasks =
+        std::fs::read_dir(format!("/proc/{}/task", service.pid())).expect("the process runs");
     let ids = tasks.flatten().filter_map(|task| task.file_name().into_string().ok());
     let of =
         |id: &str, file| std::fs::read_to_string(format!("/proc/{id}/{file}")).unwrap_or_default();

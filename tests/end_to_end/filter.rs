@@ -61,7 +61,8 @@ fn compile(
     let filter = json!({ "unit": {
         "match_action": matched, "mismatch_action": other, "filter": rules,
     }});
-    let arch = TargetArch::try_from(std::env::consts::ARCH).expect("it has a table of calls");
+    let arch =
+        TargetArch::try_from(std::env::consts::ARCH).expect("seccompiler knows this architecture");
     let compiled = seccompiler::compile_from_json(filter.to_string().as_bytes(), arch)?;
     Ok(compiled.into_values().next().expect("there is one"))
 }
@@ -75,20 +76,20 @@ fn filters() -> Vec<BpfProgram> {
     let known = |rule: &Value| compile(std::slice::from_ref(rule), &allow, &refuse).is_ok();
     let rules: Vec<_> = allowed().iter().map(rule).filter(known).collect();
     assert!(rules.len() > 150, "{}", rules.len());
-    let calls = compile(&rules, &allow, &refuse).expect("they are known");
+    let calls = compile(&rules, &allow, &refuse).expect("the calls are known");
 
     assert_eq!(unit("RestrictAddressFamilies"), ["AF_UNIX AF_INET AF_INET6"]);
     let family = |number: u32| json!({ "index": 0, "type": "dword", "op": "ne", "val": number });
     let other = json!({ "syscall": "socket", "args": [family(1), family(2), family(10)] });
     let unsupported = json!({ "errno": EAFNOSUPPORT });
-    let families = compile(&[other], &unsupported, &allow).expect("it is known");
+    let families = compile(&[other], &unsupported, &allow).expect("the call is known");
 
     assert_eq!(unit("MemoryDenyWriteExecute"), ["yes"]);
     let bits =
         |mask| json!({ "index": 2, "type": "dword", "op": { "masked_eq": mask }, "val": mask });
     let memory = [("mmap", 6), ("mprotect", 4), ("pkey_mprotect", 4)];
     let memory = memory.map(|(call, mask)| json!({ "syscall": call, "args": [bits(mask)] }));
-    let memory = compile(&memory, &refuse, &allow).expect("they are known");
+    let memory = compile(&memory, &refuse, &allow).expect("the calls are known");
     // The last filter forbids to make another.
     vec![families, memory, calls]
 }
@@ -101,7 +102,7 @@ fn confined<T: Send>(filters: &[BpfProgram], run: impl FnOnce() -> T + Send) -> 
         }
         run()
     };
-    std::thread::scope(|scope| scope.spawn(thread).join()).expect("it does not panic")
+    std::thread::scope(|scope| scope.spawn(thread).join()).expect("the thread does not panic")
 }
 
 #[test]

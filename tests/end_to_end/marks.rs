@@ -24,7 +24,7 @@ fn arguments<'a>(text: &'a str, keyword: &str) -> &'a str {
 }
 
 fn decoded(text: &str) -> Vec<u8> {
-    STANDARD_NO_PAD.decode(text.replace(['\n', '='], "")).expect("it is base64")
+    STANDARD_NO_PAD.decode(text.replace(['\n', '='], "")).expect("the text is base64")
 }
 
 /// The bytes of each object of this kind.

@@ -165,7 +165,8 @@ fn a_stopping_node_takes_no_client_whose_stream_its_end_would_cut() {
 /// A removal replaces all introduction points, so the other client needs a new descriptor.
 #[test]
 fn the_survivor_of_two_nodes_publishes_the_removal_of_a_client_and_serves_the_other() {
-    let (nodes, publisher) = two_nodes(&lab().pattern_backend().expect("it listens"), PRIVATE);
+    let (nodes, publisher) =
+        two_nodes(&lab().pattern_backend().expect("the backend listens"), PRIVATE);
     let survivor = &nodes[publisher];
     let [alice, _] = ["alice", "bob"].map(|name| survivor.ask(["client", "add", name]));
     nodes[1 - publisher].kill();

@@ -283,7 +283,7 @@ fn merge(old: &mut Table, new: Table) {
         match (old.get_mut(&key), new) {
             (Some(Value::Table(old)), Value::Table(new)) => merge(old, new),
             (Some(Value::Array(old)), Value::Table(new)) => {
-                merge(old[0].as_table_mut().expect("a list of tables"), new);
+                merge(old[0].as_table_mut().expect("the list holds tables"), new);
             }
             (Some(Value::Array(old)), Value::Array(new)) if is_list_of_tables => old.extend(new),
             (_, new) => drop(old.insert(key, new)),

@@ -49,7 +49,7 @@ impl Place {
     /// Writes a file, and makes its directories. Returns its path.
     pub fn write(&self, name: &str, contents: impl AsRef<[u8]>) -> PathBuf {
         let path = self.path(name);
-        std::fs::create_dir_all(path.parent().expect("it is below the place")).expect("it is ours");
+        on_file(path.parent().expect("a place has a parent"), |path| std::fs::create_dir_all(path));
         write(&path, contents);
         path
     }

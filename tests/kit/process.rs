@@ -69,9 +69,15 @@ impl Process {
         config: &Config,
         network: String,
     ) -> Process {
-        let (place, config, started) = (place.clone(), config.clone(), clock::now());
-        let (onion, ready_after) = (String::new(), Duration::ZERO);
-        Process { program, place, config, onion, ready_after, started, network }
+        Process {
+            program,
+            place: place.clone(),
+            config: config.clone(),
+            onion: String::new(),
+            ready_after: Duration::ZERO,
+            started: clock::now(),
+            network,
+        }
     }
 
     /// Waits until it answers on its socket.
@@ -249,7 +255,8 @@ impl Process {
 
     /// Returns the names of its threads, each with the CPUs that the thread may use.
     pub fn threads(&self) -> BTreeMap<String, String> {
-        let tasks = std::fs::read_dir(format!("/proc/{}/task", self.pid())).expect("it runs");
+        let tasks =
+            std::fs::read_dir(format!("/proc/{}/task", self.pid())).expect("the process runs");
         let thread = |task: std::fs::DirEntry| {
             // A thread may end meanwhile.
             let status = std::fs::read_to_string(task.path().join("status")).ok()?;

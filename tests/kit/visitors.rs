@@ -49,10 +49,11 @@ impl Visitors {
         visit: impl Fn(usize, Instant) -> Request + Send + Sync + 'static,
     ) -> Visitors {
         Visitors::schedule(move |shared, stop| {
+            let visit = &visit;
             std::thread::scope(|scope| {
                 let mut due = clock::now();
                 while lasts_until(stop, due) {
-                    let (number, visit) = (shared.offered.fetch_add(1, Ordering::Relaxed), &visit);
+                    let number = shared.offered.fetch_add(1, Ordering::Relaxed);
                     scope.spawn(move || {
                         let request = visit(number, due);
                         shared.ended.lock().push(request);

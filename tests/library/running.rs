@@ -136,7 +136,7 @@ fn a_notice_prints_as_a_sentence_for_the_operator() {
     configure(&place, "hello = true", "");
     let mut lines = Vec::new();
     let launch = Launch::new_full(load(&place));
-    let _running = launch.spawn(|notice| lines.push(notice.to_string())).expect("it starts");
+    let _running = launch.spawn(|notice| lines.push(notice.to_string())).expect("the node starts");
     let expected = format!("made a new key: {}", place.path("state/main.key").display());
     assert!(lines.contains(&expected), "{lines:?}");
     assert_eq!(Notice::Warning("the disk is full".to_owned()).to_string(), "the disk is full");

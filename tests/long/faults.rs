@@ -160,7 +160,7 @@ fn a_full_disk_stops_publishing_and_nothing_else() {
     let failed = (0..10).filter(|_| client.fetch_fresh(&service.onion, 80, "/").is_err()).count();
     println!("on a full disk: {failed} of 10 requests lost");
     assert!(failed <= 2, "the points of the other core are published\n{}", service.log());
-    std::fs::remove_file(filling).expect("it is there");
+    std::fs::remove_file(filling).expect("the file exists");
     println!("with room again: whole within {:?}", whole_again(&service));
     served_again(&client, &service, 60);
 }
@@ -186,7 +186,7 @@ fn with_a_full_disk_the_next_time_period_is_published_as_well() {
     // With room again, what the next process begins with is kept up to date.
     let on_disk = "the Tor directory is on the disk again";
     assert!(!service.log().contains(on_disk), "{}", service.log());
-    std::fs::remove_file(filling).expect("it is there");
+    std::fs::remove_file(filling).expect("the file exists");
     service.wait_for_log(on_disk, 200);
     served_again(&client, &service, 60);
 }

@@ -70,7 +70,8 @@ fn six_commands_move_a_service_from_tor_and_neither_way_loses_a_visitor() {
 fn the_pages_command_finds_a_shared_guard() {
     let place = Place::new();
     let listeners = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").expect("a port is free"));
-    let guards = listeners.each_ref().map(|guard| guard.local_addr().expect("it is bound"));
+    let guards =
+        listeners.each_ref().map(|guard| guard.local_addr().expect("the listener is bound"));
     let links = [("tor", 0), ("tor", 1), ("rustbalance", 1), ("rustbalance", 2), ("other", 2)];
     ["tor", "rustbalance", "other"].into_iter().for_each(|name| place.link("/bin/sleep", name));
     let _programs = links.map(|(name, guard)| {

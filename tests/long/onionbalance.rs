@@ -54,9 +54,9 @@ impl Site {
         let client = new_client(&lab, "test");
         let page = random_bytes(10_000);
         let ports = [(80, website(&lab, &[("page", &page)]).address.to_string())];
-        let (frontends, instances) = lab.balanced(frontends, 2, &ports).expect("they start");
+        let (frontends, instances) = lab.balanced(frontends, 2, &ports).expect("the daemons start");
         for instance in &instances {
-            instance.wait_reachable(&client, 80).expect("its own address is served");
+            instance.wait_reachable(&client, 80).expect("a daemon serves its own address");
         }
         (Site { lab, client, instances, page }, frontends)
     }
@@ -219,7 +219,8 @@ fn it_takes_over_with_the_same_files_and_clients_go_on() {
     let they = expect(frontend, site.restart_instances(onion));
     let theirs = told(&frontend.status_socket).expect("OnionBalance answers");
 
-    let (process, visits) = take_over(&site, frontend, || balance.stop().expect("it runs"));
+    let (process, visits) =
+        take_over(&site, frontend, || balance.stop().expect("OnionBalance runs"));
     println!("while it took over: {visits}");
     assert!(visits.len() > 5 && visits.lost() == 0, "{}", process.log());
     kit::assert_has(&process.log(), &["ONIONBALANCE_TOR_CONTROL_SOCKET: it has no effect"]);

@@ -118,7 +118,10 @@ fn every_line_of_a_service_has_its_key_and_its_comment_and_the_result_is_accepte
           { virtual = 80, proxy_protocol = "tor", backends = [
               "127.0.0.1:80", { address = "127.0.0.1:8080", weight = 2 }] },
         ]"#;
-    assert_eq!(assert_read_as_by_tor(&place, torrc), expected.parse().expect("it is TOML"));
+    assert_eq!(
+        assert_read_as_by_tor(&place, torrc),
+        expected.parse().expect("the expected text is TOML")
+    );
     let said = import(&place, torrc);
     for (line, number) in torrc.lines().zip(1..) {
         let comment = format!("# torrc:{number}: {line}\n#     -> ");

@@ -13,8 +13,8 @@ fn a_passes() {}
 fn b_hangs() {
     let child = std::process::Command::new("tail").args(["-f", "/dev/null"]).spawn();
     let child = child.expect("there is tail").id().to_string();
-    let file = std::env::var("CHILD_FILE").expect("it is set");
-    std::fs::write(file, child).expect("it can be written");
+    let file = std::env::var("CHILD_FILE").expect("the test has set CHILD_FILE");
+    std::fs::write(file, child).expect("the file is writable");
     loop {
         std::thread::park();
     }
@@ -36,7 +36,7 @@ fn e_panics() {
 
 #[test]
 fn f_fails_once() {
-    assert_eq!(std::env::var("NEXTEST_ATTEMPT").expect("it is set"), "2");
+    assert_eq!(std::env::var("NEXTEST_ATTEMPT").expect("nextest counts attempts"), "2");
 }
 
 #[test]
@@ -57,7 +57,8 @@ pub(crate) struct Answer {
 
 /// Our settings for all tests, with a limit of six seconds.
 fn settings() -> String {
-    let ours = std::fs::read_to_string(root().join(".config/nextest.toml")).expect("it is there");
+    let ours =
+        std::fs::read_to_string(root().join(".config/nextest.toml")).expect("the file exists");
     assert!(!ours.contains("retries"), "no test may have a retry");
     let (general, _) = ours.split_once("[profile.commit]").expect("what names tests follows");
     let lines = general.lines().filter(|line| !line.starts_with("default-filter"));

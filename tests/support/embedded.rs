@@ -90,7 +90,7 @@ impl EmbeddedNode {
     pub fn start(program: &Path, name: &'static str, arti: &str, key: Option<&KeptKey>) -> Self {
         let place = Place::new();
         let tables: toml::Table = arti.parse().expect("the tables are TOML");
-        let tables = toml::to_string(&tables["arti"]).expect("they were TOML");
+        let tables = toml::to_string(&tables["arti"]).expect("the tables were TOML");
         place.write("arti.toml", tables);
         let address = kit::free_address();
         let process = spawn(program, name, address, &place, key);

@@ -45,7 +45,8 @@ impl Introducer {
     /// As [`Introducer::start`], always at the points of the latest descriptor.
     pub fn following(lab: &Lab, tor: &Client, onion: &str, kind: Meeting, pace: Duration) -> Self {
         let mut introducer = Introducer::start(lab, tor, onion, kind, pace);
-        let (tor, onion, place) = (tor.clone(), onion.to_owned(), introducer.place.clone());
+        let (tor, onion) = (tor.clone(), onion.to_owned());
+        let place = introducer.place.clone();
         introducer.following = Some(Visitors::in_a_row(move || {
             kit::pause(FETCH_INTERVAL);
             fetch(&tor, &onion, &place)
@@ -64,8 +65,9 @@ impl Introducer {
     /// Sends nonsense at 20 introductions a second, and returns when that has begun. The circuits
     /// for the first ten seconds are built ahead, so a slow machine reaches that rate too.
     pub fn stocked(lab: &Lab, client: &Client, onion: &str) -> Self {
-        let (place, pace) = (Place::new(), Duration::from_millis(300));
+        let place = Place::new();
         place.write("stock", "200");
+        let pace = Duration::from_millis(300);
         let introducer = Introducer::begin(place, lab, client, onion, Meeting::Nonsense, pace);
         introducer.wait_until_sent(1);
         introducer

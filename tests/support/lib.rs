@@ -31,7 +31,7 @@ use std::time::Duration;
 /// Returns the CPU time that a process has had, finer than the ticks of `/proc/PID/stat`.
 pub fn cpu_time(pid: u32) -> Duration {
     let clock = nix::time::clock_getcpuclockid(nix::unistd::Pid::from_raw(pid.cast_signed()));
-    clock.and_then(nix::time::ClockId::now).expect("it runs").into()
+    clock.and_then(nix::time::ClockId::now).expect("the process runs").into()
 }
 
 /// Returns the output of `rustbalance status` with each folded sentence on one line.

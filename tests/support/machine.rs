@@ -66,7 +66,7 @@ impl Machine {
             .spawn()
             .map_err(|error| format!("no unshare: {error}"))?;
         let mut base = String::new();
-        let out = holder.stdout.take().expect("a pipe");
+        let out = holder.stdout.take().expect("the output is piped");
         let _ = BufReader::new(out).read_line(&mut base);
         if base.is_empty() {
             let output = holder.wait_with_output().map_err(|error| error.to_string())?;

@@ -27,7 +27,8 @@ impl Master {
 
     /// Credentials for so many periods, from a time on.
     pub fn derive(&self, name: &str, periods: &str, from: SystemTime) -> PathBuf {
-        let (from, minutes) = (humantime::format_rfc3339_seconds(from), self.period_minutes);
+        let from = humantime::format_rfc3339_seconds(from);
+        let minutes = self.period_minutes;
         let derive = format!(
             "key derive master.key {name} --periods {periods} --from {from} \
              --period-minutes {minutes} --offset-minutes {}",
@@ -41,6 +42,6 @@ impl Master {
 /// Put a file of credentials in the place of another.
 pub fn put(from: &Path, to: &Path) {
     let new = to.with_extension("new");
-    std::fs::copy(from, &new).expect("it can be copied, with its mode");
-    std::fs::rename(new, to).expect("it can be renamed");
+    std::fs::copy(from, &new).expect("the file can be copied, with its mode");
+    std::fs::rename(new, to).expect("the copy can be renamed");
 }

@@ -63,7 +63,8 @@ impl RoughService {
     /// Returns the guards whose DoS defence has marked the service's address.
     pub fn marked_by(&self) -> Vec<&str> {
         let guards = self.rough.all_guards();
-        let marking = guards.filter(|guard| guard.has_marked(&self.machine).expect("it has a log"));
+        let marking =
+            guards.filter(|guard| guard.has_marked(&self.machine).expect("a guard has a log"));
         marking.map(|guard| guard.nickname.as_str()).collect()
     }
 

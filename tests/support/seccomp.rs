@@ -17,7 +17,8 @@ pub fn with_failing_call<T: Send>(call: &str, errno: i32, work: impl FnOnce() ->
         "mismatch_action": "allow",
         "filter": [{ "syscall": call }],
     }});
-    let arch = TargetArch::try_from(std::env::consts::ARCH).expect("it has a table of calls");
+    let arch =
+        TargetArch::try_from(std::env::consts::ARCH).expect("seccompiler knows this architecture");
     let filters = seccompiler::compile_from_json(filters.to_string().as_bytes(), arch);
     let filters = filters.expect("the filter is valid");
     let filtered = || {

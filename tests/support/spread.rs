@@ -24,7 +24,8 @@ pub fn user_of_each_instance(lab: &Lab, client: &Client, service: &Process) -> V
     let mut clients = 0;
     let mut _load = None;
     service.wait_until("every instance has served a client", 180, || {
-        let (user, before) = (fresh_user(), streams());
+        let user = fresh_user();
+        let before = streams();
         service.expect(client.fetch(&service.onion, 80, "/", &user));
         users[before.iter().zip(streams()).position(|(before, now)| now > *before)?] = Some(user);
         clients += 1;

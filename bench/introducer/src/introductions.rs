@@ -109,19 +109,19 @@ pub(crate) async fn run(plan: IntroductionPlan) {
     let _ = rustbalance_types::tls::provider().install_default();
     CoreGroup::new().enter(CoreId::data(0));
     let tables: toml::Table = tables.parse().expect("the lab writes TOML");
-    let arti = tables["arti"].as_table().expect("it is a table");
+    let arti = tables["arti"].as_table().expect("[arti] is a table");
     let settings = ArtiSettings::check(arti, &dir, None).expect("the tables are arti's");
     let stack = TorStack::new(&settings, GuardPlan::new(1, 0), None).expect("a stack can be made");
     stack.bootstrap().await.expect("the lab has a directory");
     let pool = stack.circuit_pool().expect("the core runs");
-    let netdir = pool.directory().netdir(Timeliness::Timely).expect("it was bootstrapped");
+    let netdir = pool.directory().netdir(Timeliness::Timely).expect("the pool was bootstrapped");
     let (named, blinded, subcredential) = read(onion, descriptor, &netdir);
     let known = file("points").map(|text| text.lines().filter_map(point_text::read).collect());
     let points = Mutex::new(known.unwrap_or(named));
     drop(netdir);
     let puzzle = matches!(meeting, Meeting::Replayed(_) | Meeting::Paying(_)).then(|| {
         let read = HsDesc::parse_decrypt_validate(descriptor, &blinded, &subcredential, None);
-        let read = read.expect("it was read").dangerously_assume_timely();
+        let read = read.expect("the descriptor was read").dangerously_assume_timely();
         let [PowParams::V1(params)] = read.pow_params() else { panic!("it has one puzzle") };
         Instance::new(blinded, params.seed().clone().dangerously_assume_timely())
     });
@@ -202,9 +202,9 @@ fn read(
     descriptor: &str,
     netdir: &NetDir,
 ) -> (Vec<IntroPointDesc>, HsBlindId, Subcredential) {
-    let address: OnionAddress = onion.parse().expect("it is an address");
-    let id: HsId = onion.parse().expect("it is an address");
-    let key = HsIdKey::try_from(id).expect("it is a key");
+    let address: OnionAddress = onion.parse().expect("the argument is an address");
+    let id: HsId = onion.parse().expect("the argument is an address");
+    let key = HsIdKey::try_from(id).expect("an address holds a key");
     // At a period's border the client's tor may be in another one than this directory.
     let live = netdir.hs_all_time_periods();
     let live = live.iter().map(|params| params.time_period());
@@ -216,7 +216,7 @@ fn read(
         let (blinded, subcredential) = key.compute_blinded_key(period).ok()?;
         Some((points, blinded.id(), subcredential))
     });
-    of_period.expect("it is a descriptor of a live period, or of one beside")
+    of_period.expect("the descriptor is of a live period, or of one beside")
 }
 
 /// A solution at the least effort that counts.
@@ -315,7 +315,7 @@ fn nowhere(address: SocketAddr) -> (Vec<EncodedLinkSpec>, curve25519::PublicKey)
         .rsa_identity(rand::random::<[u8; 20]>().into());
     *relay.chan_target() = place;
     let relay = relay.build().expect("all of it is there");
-    (relay.linkspecs().expect("they can be encoded"), key)
+    (relay.linkspecs().expect("link specifiers can be encoded"), key)
 }
 
 /// INTRODUCE1 for this point (rend-spec-v3, section 3.2).
@@ -330,15 +330,15 @@ fn introduce1(
         Introduce1::new(AuthKeyType::ED25519_SHA3_256, session, body)
     };
     let mut header = Vec::new();
-    with(Vec::new()).encode_onto(&mut header).expect("it can be encoded");
+    with(Vec::new()).encode_onto(&mut header).expect("the header can be encoded");
     let payload = IntroduceHandshakePayload::new(cookie, OnionKey::NtorOnionKey(key), specs, proof);
     let mut plaintext = Vec::new();
-    payload.write_onto(&mut plaintext).expect("it can be encoded");
+    payload.write_onto(&mut plaintext).expect("the payload can be encoded");
     let service = HsNtorServiceInfo::new(
         point.svc_ntor_key().clone(),
         point.ipt_sid_key().clone(),
         subcredential,
     );
     let state = HsNtorClientState::new(&mut rand::rng(), service);
-    with(state.client_send_intro(&header, &plaintext).expect("it can be encrypted"))
+    with(state.client_send_intro(&header, &plaintext).expect("the payload can be encrypted"))
 }

@@ -33,7 +33,7 @@ impl SmallDisk {
         let mut shell = Command::new("sh");
         shell.args(["-c", script]).arg(self.path()).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut freeze = Freeze(shell.process_group(0).spawn().expect("there is a shell"));
-        let output = freeze.0.stdout.as_mut().expect("it is piped");
+        let output = freeze.0.stdout.as_mut().expect("the output is piped");
         output.read_exact(&mut [0]).expect("the file system can be frozen");
         freeze
     }

@@ -105,7 +105,8 @@ impl Program {
     /// Writes a line to its standard input, which has to be a pipe.
     pub fn type_line(&self, line: &str) {
         let mut child = lock(&self.child);
-        writeln!(child.stdin.as_mut().expect("its input is a pipe"), "{line}").expect("it reads");
+        let input = child.stdin.as_mut().expect("the program's input is a pipe");
+        writeln!(input, "{line}").expect("the program reads");
     }
 
     /// Sends it a signal.
@@ -125,7 +126,7 @@ impl Program {
 
     /// Returns its exit status, if it has ended.
     pub fn ended(&self) -> Option<ExitStatus> {
-        lock(&self.child).try_wait().expect("it is our child")
+        lock(&self.child).try_wait().expect("the process is our child")
     }
 
     /// Waits for its end.

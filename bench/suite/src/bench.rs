@@ -83,8 +83,8 @@ impl Bench {
     pub(crate) fn new(site: Site, level: Level, raw: &Path, steps: usize) -> Result<Bench> {
         let raw =
             File::create_new(raw).with_context(|| format!("cannot make {}", raw.display()))?;
-        let (samples, started) = (Vec::new(), Instant::now());
-        Ok(Bench { site, level, samples, raw, started, steps_done: 0, steps })
+        let started = Instant::now();
+        Ok(Bench { site, level, samples: Vec::new(), raw, started, steps_done: 0, steps })
     }
 
     /// Runs a suite, and records its length and the CPU time that the host has withheld meanwhile.

@@ -245,7 +245,7 @@ mod tests {
         let summary = Summary { median: 21.5, least: 20.0, most: 23.0, count: 5 };
         let bar = Bar { label: "4".to_owned(), series: 0, summary };
         let path = place.path("one.svg");
-        bars(&path, "a title", "ns", &["C tor".to_owned()], &[bar]).expect("it is drawn");
+        bars(&path, "a title", "ns", &["C tor".to_owned()], &[bar]).expect("the bars are drawn");
         kit::assert_has(&kit::read(path), &["a title", "C tor", "21.500"]);
     }
 }

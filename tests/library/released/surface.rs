@@ -68,9 +68,9 @@ fn place() -> Place {
 
 /// Writes a configuration of the list, for a machine without a network.
 fn configure(place: &Place, mut config: Value) {
-    let no_network: Value = toml::from_str(NO_NETWORK).expect("it is TOML");
+    let no_network: Value = toml::from_str(NO_NETWORK).expect("the tables are TOML");
     config["arti"]["tor_network"] = no_network["arti"]["tor_network"].clone();
-    let table: toml::Table = serde_json::from_value(config).expect("it has no null");
+    let table: toml::Table = serde_json::from_value(config).expect("the configuration has no null");
     place.configure(table);
 }
 
@@ -121,8 +121,8 @@ fn source(folder: &Path) -> String {
         _ if path.extension().is_none_or(|ending| ending != "rs") => String::new(),
         _ => kit::read(&path),
     };
-    let files = std::fs::read_dir(folder).expect("it is a folder");
-    files.map(|file| text(file.expect("it can be read").path())).collect()
+    let files = std::fs::read_dir(folder).expect("the folder exists");
+    files.map(|file| text(file.expect("the folder is readable").path())).collect()
 }
 
 #[test]

@@ -136,7 +136,7 @@ fn wait_for_cluster(machines: &[Container]) {
 fn check_disk(machine: &Container, secret: &[u8]) {
     let text = kit::read(machine.path(CONFIG));
     assert!(text.starts_with("# The onion service"), "{text}");
-    let config: toml::Table = text.parse().expect("it is TOML");
+    let config: toml::Table = text.parse().expect("the configuration is TOML");
     assert_eq!(config["cluster"]["hydra"]["mode"].as_str(), Some("auto"), "{text}");
     assert_eq!(config["cluster"]["roulette"]["draw"].as_str(), Some("auto"), "{text}");
     assert_eq!(machine.does("find /var/lib/rustbalance ! -user rustbalance"), "");

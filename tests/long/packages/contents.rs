@@ -61,7 +61,8 @@ fn the_lists_of_the_static_binary_name_the_libraries_that_are_in_it() {
         assert!(licences.contains(&format!("{name} {} (", version(name))), "{name}");
     }
     assert!(licences.contains("The OpenSSL Project"));
-    let (upstream, _) = version("openssl").split_once('-').expect("it has Debian's revision");
+    let (upstream, _) =
+        version("openssl").split_once('-').expect("the version has Debian's revision");
     assert!(upstream.starts_with("3.5."), "{upstream}");
     archive.shell(&format!("grep --quiet --fixed-strings 'OpenSSL {upstream} ' rustbalance"));
 }
@@ -99,7 +100,8 @@ fn the_image_is_complete_and_runs_as_a_user_without_rights() {
     assert_eq!(docker["Layers"][0], layer);
     assert_eq!(docker["Config"], blob(&manifest["config"]));
     let list = image.shell(&format!("tar -tvzf {layer}"));
-    let line = |path: &str| list.lines().find(|line| line.ends_with(path)).expect("it is there");
+    let line =
+        |path: &str| list.lines().find(|line| line.ends_with(path)).expect("the list has the path");
     assert!(line(" usr/bin/rustbalance").starts_with("-rwxr-xr-x 0/0"), "{list}");
     assert!(line(" data/").starts_with("drwx------ 65532/65532"), "{list}");
 }

@@ -47,6 +47,6 @@ fn greeting() -> Vec<u8> {
     // The protocol's version. Services, time, addresses, nonce, name and height stay zero.
     let mut payload = [0; 85];
     payload[..4].copy_from_slice(&70_015_u32.to_le_bytes());
-    let length = u32::try_from(payload.len()).expect("it is short").to_le_bytes();
+    let length = u32::try_from(payload.len()).expect("the payload is short").to_le_bytes();
     [&VERSION[..], &length, &Sha256::digest(Sha256::digest(payload))[..4], &payload].concat()
 }

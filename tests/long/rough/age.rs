@@ -45,7 +45,8 @@ impl Network {
     }
 
     fn has_all_relays(&self, cache: &DirectoryCache) -> bool {
-        cache.microdescriptors().expect("it can be read") as usize >= self.whole.relays().len()
+        cache.microdescriptors().expect("the cache is readable") as usize
+            >= self.whole.relays().len()
     }
 
     /// Upgrade, and wait for the old process's end. No relay with a link may get a second one, and

@@ -120,7 +120,8 @@ fn an_arti_client_that_cancels_requests_keeps_its_circuit() {
     let arti = machine.within(|| Ok(ArtiClient::start_with(&machine.lab, TIMEOUT)));
     let arti = arti.expect("the machine is there");
     let user = new_user();
-    let [mut kept, cancelled @ ..] = [(); 4].map(|()| arti.stream(onion, user).expect("it opens"));
+    let [mut kept, cancelled @ ..] =
+        [(); 4].map(|()| arti.stream(onion, user).expect("a stream opens"));
     let downloads = at_once(site.clients.iter().cycle().take(40), |client| {
         client.stream(onion, 80, &fresh_user()).expect("the stream opens")
     });

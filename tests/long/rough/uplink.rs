@@ -41,7 +41,8 @@ fn recovers(site: &RoughService, load: Visitors, ended: Instant) {
     let first = first_page_after(&visits, ended);
     let soon = outcomes(&visits, ended + secs(20)..settled);
     let at_last = outcomes(&visits, settled..);
-    let refused = site.rough.all_guards().map(|guard| guard.circuits_refused().expect("it tells"));
+    let refused =
+        site.rough.all_guards().map(|guard| guard.circuits_refused().expect("a guard answers"));
     let refused: u64 = refused.sum();
     println!(
         "after {} s of outage: first page after {first:.1?}; from 20 s on {soon}; at last \

@@ -78,7 +78,7 @@ fn production_gives_an_instance_of_onionbalance_no_puzzle() {
 #[test]
 fn production_has_the_tutorials_settings_unless_the_torrc_or_the_file_has_others() {
     let tutorial = recipe("docs/tutorials/production.md", "A complete configuration", &[]);
-    let mut tutorial: toml::Table = tutorial.parse().expect("it is TOML");
+    let mut tutorial: toml::Table = tutorial.parse().expect("the tutorial is TOML");
     let services = tutorial.remove("service").expect("the tutorial has one");
     let (_, tables) = installed(&configured(PACKAGE), SERVICE, "--production");
     for (key, value) in &tutorial {

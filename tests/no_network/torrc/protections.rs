@@ -34,7 +34,7 @@ fn a_protection_that_would_be_lost_is_an_error_until_it_is_given_up_by_name() {
         "Sandbox 1",
         "HiddenServiceAuthorizeClient stealth hunter2",
     ] {
-        let name = line.split(' ').next().expect("it has a name").trim_start_matches('+');
+        let name = line.split(' ').next().expect("a line has a name").trim_start_matches('+');
         let refused = assert_line_refused(&place, line, &format!("`--without {name}`"));
         let said = import_without(&place, name);
         assert!(said.code == 0 && said.err.starts_with("warning: torrc:3: "), "{said:?}");
@@ -208,7 +208,7 @@ fn a_dropped_option_that_changes_the_choice_of_relays_is_a_warning() {
         "ExitNodes {de}",
         "ExcludeExitNodes {de}",
     ] {
-        let name = line.split(' ').next().expect("it has a name");
+        let name = line.split(' ').next().expect("a line has a name");
         let said = import(&place, format!("{SERVICE}{line}\n"));
         let is_warned = said.err.starts_with(&format!("warning: torrc:3: {name}: "));
         assert!(said.code == 0 && is_warned && !said.err.contains("no such"), "{said:?}");

@@ -76,7 +76,8 @@ impl<'a> NtorV3<'a> {
         };
         let secret = [xy, &self.xb, id, b, x, y, PROTOID, VERIFICATION];
         let keys: [u8; 32 + 2 * SEED_BYTES] = expand("kdf_final", &[&hash("key_seed", &secret)]);
-        let reply = crypt(keys.first_chunk().expect("it is longer"), extensions.unwrap_or(honest));
+        let reply =
+            crypt(keys.first_chunk().expect("the keys are longer"), extensions.unwrap_or(honest));
         let (verify, length) = (hash("verify", &secret), (reply.len() as u64).to_be_bytes());
         let signed = [&verify[..], id, b, y, x, self.mac, &length, &reply, PROTOID, b"Server"];
         ([y, &hash("auth_final", &signed), &reply].concat(), layer(&keys[32..]))

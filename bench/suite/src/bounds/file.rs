@@ -122,7 +122,8 @@ mod tests {
 
     #[test]
     fn a_bound_is_read_from_its_line_and_a_wrong_line_is_named() {
-        let bounds = parse("# x 1\n\nx.y  1.45 # why\nz at least 2 goal 3").expect("it is right");
+        let bounds =
+            parse("# x 1\n\nx.y  1.45 # why\nz at least 2 goal 3").expect("the text is valid");
         assert_eq!(
             bounds,
             Bounds::from([

@@ -53,7 +53,7 @@ impl Container {
     }
 
     pub(crate) fn boot(&mut self, lab: &Lab) {
-        std::fs::create_dir_all(&self.cgroup).expect("it could be made before");
+        std::fs::create_dir_all(&self.cgroup).expect("the cgroup could be made before");
         let script = "echo $$ >\"$0\"/cgroup.procs
             exec unshare --mount --pid --uts --ipc --cgroup --kill-child \"$@\"";
         let mut command = Command::new("sh");
@@ -130,7 +130,11 @@ impl Container {
                 writeln!(keyboard, "{PASSPHRASE}").expect("the command waits");
             }
         }
-        if child.wait().expect("it is our child").success() { Ok(output) } else { Err(output) }
+        if child.wait().expect("the process is our child").success() {
+            Ok(output)
+        } else {
+            Err(output)
+        }
     }
 
     /// Runs a line that has to succeed, and shows it with its output.

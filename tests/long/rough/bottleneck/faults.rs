@@ -142,7 +142,7 @@ fn starve(site: &RoughService) -> (String, ActiveFault<'_>) {
 fn flood(site: &RoughService) -> (String, ActiveFault<'_>) {
     let machine = &site.clients_machine;
     let silent = machine.listen().expect("the machine has ports");
-    let meeting = Meeting::At(silent.local_addr().expect("it is bound"));
+    let meeting = Meeting::At(silent.local_addr().expect("the listener is bound"));
     let (client, onion) = (&site.clients[0], &site.service.onion);
     let start = |_| {
         let start = || Ok(Introducer::start(&machine.lab, client, onion, meeting, Duration::ZERO));

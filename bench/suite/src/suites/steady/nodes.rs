@@ -67,8 +67,9 @@ impl<'a> Nodes<'a> {
     fn restart(&mut self, node: usize, pid: u32, stop: Signal) -> Result<()> {
         signal(pid, stop)?;
         wait_for_end(pid)?;
-        let (config, lab) = (&self.configs[node][0], &self.machines[node].lab);
-        self.processes[node] = ours::start(config, lab, &self.processes[node].place)?;
+        let place = &self.processes[node].place;
+        self.processes[node] =
+            ours::start(&self.configs[node][0], &self.machines[node].lab, place)?;
         Ok(())
     }
 }

@@ -82,7 +82,8 @@ pub(crate) fn run(lab: &Lab, plan: &Plan<'_>) -> Result<PeriodFigures> {
     let check = ClientCheck::start(lab, &clients)?;
     let streams = Streams::start(plan.streams(), &clients, service.onion());
     let load = Visitors::pages(&clients, service.onion(), plan.options.rate.unwrap_or(RATE));
-    let (machines, periods) = (&machines, Vec::new());
+    let machines = &machines;
+    let periods = Vec::new();
     let mut trial =
         Trial { plan, lab, machines, service, holder, removed, removed_load: None, periods };
     let failure = trial.take_steps().err();
