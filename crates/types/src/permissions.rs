@@ -18,8 +18,8 @@ use crate::trusted_group;
 pub fn verify(verifier: Verifier<'_>, path: &Path) -> Result<(), fs_mistrust::Error> {
     let Err(all) = verifier.all_errors().check(path) else { return Ok(()) };
     let refusal = all.errors().find(|error| match error {
-        BadOwner(step, _) => !trusted_group::allows_owner(step, path),
-        BadPermission(step, ..) => !trusted_group::allows_volume(step, path),
+        BadOwner(step, _) => !allows_owner(step, path),
+        BadPermission(step, ..) => !allows_volume(step, path),
         _ => true,
     });
     refusal.cloned().map_or(Ok(()), Err)
@@ -39,4 +39,17 @@ pub fn describe(error: &fs_mistrust::Error) -> String {
         cause = error.source();
     }
     text
+}
+
+/// Whether the owner of `step` is acceptable although it is neither this user nor root. `step` is
+/// `target`, or a directory or link on the way to it.
+fn allows_owner(step: &Path, target: &Path) -> bool {
+    step.symlink_metadata().is_ok_and(|file| trusted_group::has(&file))
+        || allows_volume(step, target)
+}
+
+/// Whether `step` is acceptable although everybody may write to it. That is so if `step` is a
+/// [volume](trusted_group::is_volume) and a parent directory of `target`, not `target` itself.
+fn allows_volume(step: &Path, target: &Path) -> bool {
+    trusted_group::is_volume(step) && !target.canonicalize().is_ok_and(|real| real == step)
 }

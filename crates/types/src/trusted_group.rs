@@ -52,18 +52,6 @@ pub fn untrusted_mode(file: &Metadata) -> u32 {
     if has(file) { file.mode() & !GROUP_BITS } else { file.mode() }
 }
 
-/// Whether the owner of `step` is acceptable although it is neither this user nor root. `step` is
-/// `target`, or a directory or link on the way to it.
-pub(crate) fn allows_owner(step: &Path, target: &Path) -> bool {
-    step.symlink_metadata().is_ok_and(|file| has(&file)) || allows_volume(step, target)
-}
-
-/// Whether `step` is acceptable although everybody may write to it. That is so if `step` is a
-/// volume (see [`is_volume`]) and a parent directory of `target`, not `target` itself.
-pub(crate) fn allows_volume(step: &Path, target: &Path) -> bool {
-    is_volume(step) && !target.canonicalize().is_ok_and(|real| real == step)
-}
-
 /// Whether a group is trusted, and `path` is a mount point in which everybody may make files.
 pub fn is_volume(path: &Path) -> bool {
     get().is_some() && is_open_volume(path)
