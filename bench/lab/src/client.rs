@@ -118,7 +118,7 @@ impl Lab {
         node::write_torrc(&dir, &torrc)?;
         let mut progress = self.progress(&format!("client {name}"), 5);
         progress.tell("starting");
-        let mut child = node::start(self.keeper(), self.command("tor"), &dir)?;
+        let mut child = node::start(self.exit_handler(), self.command("tor"), &dir)?;
         node::wait_for_log(&dir, &mut child, "Bootstrapped 100%", 90)?;
         let client = Client { socks, control, pid: child.id(), timeout: REQUEST_TIMEOUT };
         // With part of the directory it could build circuits, but not find every HSDir: it would

@@ -122,11 +122,11 @@ impl Lab {
         let namespace = format!("rblab{}f", rand::rng().random_range(0..1_000_000));
         let mut lab = self.handle()?;
         ip(&format!("netns add {namespace}"))?;
-        // The keeper that ends first removes the other's directory.
-        for keeper in [lab.keeper(), self.keeper()] {
-            // The new process of an upgrade is on no keeper's list.
-            keeper.undo(&format!("ip netns pids {namespace} | xargs -r kill -s KILL"))?;
-            keeper.undo(&format!("ip netns delete {namespace}"))?;
+        // The exit handler that ends first removes the other's directory.
+        for exit_handler in [lab.exit_handler(), self.exit_handler()] {
+            // The new process of an upgrade is on no exit handler's list.
+            exit_handler.undo(&format!("ip netns pids {namespace} | xargs -r kill -s KILL"))?;
+            exit_handler.undo(&format!("ip netns delete {namespace}"))?;
         }
         ip(&format!("-n {namespace} link set lo up"))?;
         lab.far = Some(namespace.clone());

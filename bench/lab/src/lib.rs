@@ -2,7 +2,7 @@
 //! and the programs that RustBalance is measured against.
 //!
 //! ```text
-//!   Lab::start --> keeper (a shell that holds nothing but a pipe)
+//!   Lab::start --> exit handler (a shell that holds nothing but a pipe)
 //!        |            '-- the pipe closes (drop, panic, Ctrl-C, SIGKILL): every process ends,
 //!        |                the directory goes
 //!        |-- network: 3 authorities + relays, each with an address of its own (127.N.B.1)
@@ -21,9 +21,9 @@ mod client_check;
 pub mod control;
 pub mod directory;
 pub mod disk;
+mod exit_handler;
 mod far;
 mod first_consensus;
-mod keeper;
 pub mod limited;
 pub mod measure;
 pub mod namespaces;
@@ -56,8 +56,8 @@ use serde::{Deserialize, Serialize};
 pub use self::backend::backend;
 pub use self::client::{Client, Response};
 pub use self::client_check::ClientCheck;
+use self::exit_handler::ExitHandler;
 pub use self::far::Far;
-use self::keeper::Keeper;
 use self::namespaces::Namespaces;
 pub use self::network::Relay;
 pub use self::nginx::{Nginx, NginxConfig};
@@ -153,7 +153,7 @@ pub struct Lab {
     /// What it is made of.
     record: Record,
     /// Ends what was started; `None` once it has, or for a handle whose processes outlive it.
-    keeper: Keeper,
+    exit_handler: ExitHandler,
     /// Makes names unique within this handle.
     counter: AtomicU32,
     /// Say less.
@@ -179,12 +179,20 @@ impl Lab {
         std::fs::create_dir_all(&dir).with_context(|| format!("cannot make {}", dir.display()))?;
         // Tor insists on directories that other users cannot read.
         set_private(&dir)?;
-        let keeper = Keeper::start(&dir)?;
-        let namespaces = if options.netns { Some(Namespaces::create(&keeper)?) } else { None };
-        let record = network::bring_up(&dir, &keeper, &options, namespaces)?;
+        let exit_handler = ExitHandler::start(&dir)?;
+        let namespaces =
+            if options.netns { Some(Namespaces::create(&exit_handler)?) } else { None };
+        let record = network::bring_up(&dir, &exit_handler, &options, namespaces)?;
         let text = serde_json::to_vec_pretty(&record)?;
         std::fs::write(dir.join(RECORD), text).context("cannot write the lab's record")?;
-        Ok(Lab { dir, record, keeper, counter: AtomicU32::new(0), quiet: options.quiet, far: None })
+        Ok(Lab {
+            dir,
+            record,
+            exit_handler,
+            counter: AtomicU32::new(0),
+            quiet: options.quiet,
+            far: None,
+        })
     }
 
     /// Use a lab that another process holds. Processes started through this handle end with the
@@ -205,11 +213,18 @@ impl Lab {
         Lab::below(&self.dir, self.record.clone())
     }
 
-    /// A handle with a directory of its own below `dir`, and a keeper of its own.
+    /// A handle with a directory of its own below `dir`, and an exit handler of its own.
     fn below(dir: &Path, record: Record) -> Result<Lab> {
         let own = tempfile::Builder::new().prefix("user-").tempdir_in(dir)?.keep();
-        let keeper = Keeper::start(&own)?;
-        Ok(Lab { dir: own, record, keeper, counter: AtomicU32::new(0), quiet: true, far: None })
+        let exit_handler = ExitHandler::start(&own)?;
+        Ok(Lab {
+            dir: own,
+            record,
+            exit_handler,
+            counter: AtomicU32::new(0),
+            quiet: true,
+            far: None,
+        })
     }
 
     /// Use a lab that another process holds; what is started through this handle ends with the lab.
@@ -218,8 +233,8 @@ impl Lab {
     /// When there is no lab in `dir`.
     pub fn join(dir: &Path) -> Result<Lab> {
         let (dir, record) = read_record(dir)?;
-        let keeper = Keeper::of_another(&dir);
-        Ok(Lab { dir, record, keeper, counter: AtomicU32::new(0), quiet: true, far: None })
+        let exit_handler = ExitHandler::of_another(&dir);
+        Ok(Lab { dir, record, exit_handler, counter: AtomicU32::new(0), quiet: true, far: None })
     }
 
     /// The lab that the caller's environment names in `RUSTBALANCE_LAB_DIR`, or a new one.
@@ -274,7 +289,7 @@ impl Lab {
     /// # Errors
     /// When it does not start.
     pub fn start_relay(&self, relay: &Relay) -> Result<()> {
-        relay.start(&self.keeper, self.record.namespaces.as_ref())
+        relay.start(&self.exit_handler, self.record.namespaces.as_ref())
     }
 
     /// The `[arti]` tables with which arti, and so RustBalance, finds this network.
@@ -305,12 +320,12 @@ impl Lab {
         namespaces.context("the lab has no namespaces")?.add_service_address()
     }
 
-    /// Have the keeper end a process of the caller's when this handle ends, if it still runs then.
+    /// Have the exit handler end a process of the caller's when this handle ends, if it still runs then.
     ///
     /// # Errors
     /// When the list cannot be written.
     pub fn keep(&self, pid: u32) -> Result<()> {
-        self.keeper.note(pid)
+        self.exit_handler.note(pid)
     }
 
     /// The text of the consensus as the first authority has it.
@@ -345,8 +360,8 @@ impl Lab {
     }
 
     /// Ends what is started.
-    pub(crate) fn keeper(&self) -> &Keeper {
-        &self.keeper
+    pub(crate) fn exit_handler(&self) -> &ExitHandler {
+        &self.exit_handler
     }
 
     /// What the lab is made of.

@@ -15,7 +15,7 @@ use anyhow::{Context as _, Result};
 
 pub use crate::assignment::Assignment;
 use crate::assignment::fingerprints;
-use crate::keeper::Keeper;
+use crate::exit_handler::ExitHandler;
 use crate::network::{self, AUTHORITIES, HOURLY_SECONDS};
 use crate::{
     Lab, LabOptions, OnionBalance, OnionService, OnionServiceSpec, Progress, Record, Relay, Size,
@@ -48,9 +48,9 @@ impl LimitedNetwork {
         progress.tell("making keys");
         let dir = tempfile::Builder::new().prefix("rustbalance-lab-").tempdir()?.keep();
         crate::set_private(&dir)?;
-        let keeper = Keeper::start(&dir)?;
+        let exit_handler = ExitHandler::start(&dir)?;
         let relays = configure(&dir, bandwidths_kb, median_kb)?;
-        let spawn = |at: usize| node::start(&keeper, Command::new("tor"), &relays[at].dir);
+        let spawn = |at: usize| node::start(&exit_handler, Command::new("tor"), &relays[at].dir);
         first_consensus::start(&relays, &mut progress, spawn)?;
         progress.done(&format!("{} relays in the consensus", relays.len()));
         let record = Record {
@@ -61,7 +61,8 @@ impl LimitedNetwork {
             voting_seconds: HOURLY_SECONDS,
             holder: std::process::id(),
         };
-        let lab = Lab { dir, record, keeper, counter: AtomicU32::new(0), quiet: true, far: None };
+        let lab =
+            Lab { dir, record, exit_handler, counter: AtomicU32::new(0), quiet: true, far: None };
         Ok(LimitedNetwork { lab })
     }
 

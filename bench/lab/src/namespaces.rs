@@ -14,7 +14,7 @@ use nix::sched::{CloneFlags, setns};
 use rand::RngExt as _;
 use serde::{Deserialize, Serialize};
 
-use crate::keeper::Keeper;
+use crate::exit_handler::ExitHandler;
 use crate::wait::require;
 
 /// The pair. Named at random, so that several labs run side by side.
@@ -46,8 +46,8 @@ pub(crate) fn ip(arguments: &str) -> Result<()> {
 }
 
 impl Namespaces {
-    /// Make the pair; the keeper removes it.
-    pub(crate) fn create(keeper: &Keeper) -> Result<Namespaces> {
+    /// Make the pair; the exit handler removes it.
+    pub(crate) fn create(exit_handler: &ExitHandler) -> Result<Namespaces> {
         require(&["ip"])?;
         let number: u32 = rand::rng().random_range(0..100_000);
         let namespaces = Namespaces {
@@ -56,7 +56,7 @@ impl Namespaces {
             veth: format!("rbl{number}"),
         };
         let Namespaces { relays, services, veth } = &namespaces;
-        keeper.undo(&format!("ip netns delete {relays}; ip netns delete {services}"))?;
+        exit_handler.undo(&format!("ip netns delete {relays}; ip netns delete {services}"))?;
         ip(&format!("netns add {relays}"))?;
         ip(&format!("netns add {services}"))?;
         ip(&format!(

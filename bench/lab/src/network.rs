@@ -13,7 +13,7 @@ use rand::RngExt as _;
 use serde::{Deserialize, Serialize};
 
 use crate::control::{Control, ControlAddress};
-use crate::keeper::Keeper;
+use crate::exit_handler::ExitHandler;
 use crate::namespaces::Namespaces;
 use crate::parameters::consensus_params;
 use crate::wait::{Progress, last_lines, wait_until};
@@ -162,8 +162,12 @@ impl Relay {
     }
 
     /// Start it again.
-    pub(crate) fn start(&self, keeper: &Keeper, namespaces: Option<&Namespaces>) -> Result<()> {
-        let mut child = node::start(keeper, tor_of_relay(namespaces), &self.dir)?;
+    pub(crate) fn start(
+        &self,
+        exit_handler: &ExitHandler,
+        namespaces: Option<&Namespaces>,
+    ) -> Result<()> {
+        let mut child = node::start(exit_handler, tor_of_relay(namespaces), &self.dir)?;
         node::wait_for_log(&self.dir, &mut child, "Bootstrapped 100%", 60)
     }
 }
@@ -176,7 +180,7 @@ fn tor_of_relay(namespaces: Option<&Namespaces>) -> Command {
 /// Make all nodes, start them, and wait until a consensus has them all.
 pub(crate) fn bring_up(
     dir: &Path,
-    keeper: &Keeper,
+    exit_handler: &ExitHandler,
     options: &LabOptions,
     namespaces: Option<Namespaces>,
 ) -> Result<Record> {
@@ -191,7 +195,8 @@ pub(crate) fn bring_up(
     for (relay, own) in relays.iter().zip(&own) {
         node::write_torrc(&relay.dir, &format!("{own}{dir_authorities}"))?;
     }
-    let spawn = |at: usize| node::start(keeper, tor_of_relay(namespaces.as_ref()), &relays[at].dir);
+    let spawn =
+        |at: usize| node::start(exit_handler, tor_of_relay(namespaces.as_ref()), &relays[at].dir);
     if voting_seconds(options) == HOURLY_SECONDS {
         first_consensus::start(&relays, &mut progress, spawn)?;
     } else {

@@ -98,7 +98,7 @@ impl Lab {
         let log = dir.join("error.log");
         let mut command = self.command("nginx");
         config.write(&dir, &mut command).stderr(std::fs::File::create(&log)?);
-        let child = self.keeper().spawn(command.stdout(std::process::Stdio::null()))?;
+        let child = self.exit_handler().spawn(command.stdout(std::process::Stdio::null()))?;
         wait_until("nginx listens", 15, || socket.exists().then_some(()))
             .with_context(|| crate::wait::last_lines(&log, 5))?;
         Ok(Nginx { address, socket, access_log: dir.join("access.log"), pid: child.id() })

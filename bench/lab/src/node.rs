@@ -5,7 +5,7 @@ use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context as _, Result, bail};
 
-use crate::keeper::Keeper;
+use crate::exit_handler::ExitHandler;
 use crate::wait::{last_lines, wait_until};
 
 /// What every node has in its torrc.
@@ -61,11 +61,11 @@ pub(crate) fn write_torrc(dir: &Path, own: &str) -> Result<PathBuf> {
 }
 
 /// Start a `tor` with the torrc in `dir`.
-pub(crate) fn start(keeper: &Keeper, mut tor: Command, dir: &Path) -> Result<Child> {
+pub(crate) fn start(exit_handler: &ExitHandler, mut tor: Command, dir: &Path) -> Result<Child> {
     let _ = std::fs::remove_file(log(dir));
     tor.arg("-f").arg(dir.join("torrc")).arg("--hush");
     let start_log = std::fs::File::create(dir.join(START_LOG))?;
-    keeper.spawn(tor.stdout(start_log).stderr(Stdio::null()))
+    exit_handler.spawn(tor.stdout(start_log).stderr(Stdio::null()))
 }
 
 /// Wait until the node's log has `text`.

@@ -91,7 +91,7 @@ impl Lab {
         }
         let mut command = self.command("haproxy");
         command.arg("-db").arg("-f").arg(&path).stdout(Stdio::null()).stderr(Stdio::null());
-        let child = self.keeper().spawn(&mut command)?;
+        let child = self.exit_handler().spawn(&mut command)?;
         Ok(Haproxy { pid: child.id() })
     }
 
@@ -104,7 +104,7 @@ impl Lab {
         let mut command = self.command("taskset");
         command.args(["-c", &cpu.to_string(), "tor", "--quiet", "-f"]).arg(torrc);
         command.args(["--RunAsDaemon", "0"]).stdout(Stdio::null()).stderr(Stdio::null());
-        Ok(self.keeper().spawn(&mut command)?.id())
+        Ok(self.exit_handler().spawn(&mut command)?.id())
     }
 
     /// Start Debian's OnionBalance over `instances` new C tor onion services, each of which leads
@@ -195,7 +195,7 @@ impl Lab {
             .arg(&frontend.config)
             .stdout(Stdio::null())
             .stderr(log);
-        let child = self.keeper().spawn(&mut command)?;
+        let child = self.exit_handler().spawn(&mut command)?;
         let hostname = frontend.hostname.clone();
         Ok(OnionBalance { hostname, pid: child.id(), tor: tor.clone() })
     }

@@ -11,8 +11,8 @@ use anyhow::{Result, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
+use crate::exit_handler::ExitHandler;
 use crate::far::lock;
-use crate::keeper::Keeper;
 use crate::{Lab, wait_until};
 
 /// Longest that a command may take. One that waits for the network gives up earlier.
@@ -24,7 +24,7 @@ pub struct Program {
     /// Standard output and standard error.
     output: [File; 2],
     /// Ends the processes that have taken its place.
-    successors: OnceLock<Keeper>,
+    successors: OnceLock<ExitHandler>,
 }
 
 /// The exit code and the output of a command that has ended.
@@ -116,12 +116,12 @@ impl Program {
 
     /// Has a process that is no child of ours end with this one.
     pub fn adopt(&self, pid: u32) {
-        let keeper = self.successors.get_or_init(|| {
+        let exit_handler = self.successors.get_or_init(|| {
             let dir = tempfile::tempdir().expect("a temporary directory can be made").keep();
-            Keeper::start(&dir).expect("there is a shell")
+            ExitHandler::start(&dir).expect("there is a shell")
         });
         // It may have ended already.
-        let _ = keeper.note(pid);
+        let _ = exit_handler.note(pid);
     }
 
     /// Returns its exit status, if it has ended.

@@ -58,7 +58,7 @@ pub struct RoughOptions {
 
 /// A running rough network. Dropping it ends all its processes.
 pub struct Rough {
-    /// Owns the directory and the keeper.
+    /// Owns the directory and the exit handler.
     lab: Lab,
     /// The relays, in the order of [`Role::ALL`].
     relays: Vec<RoughRelay>,

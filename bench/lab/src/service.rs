@@ -80,7 +80,7 @@ impl Lab {
         }
         torrc.push_str(&format!("{}\n{}", spec.extra, self.record().dir_authorities));
         node::write_torrc(&dir, &torrc)?;
-        let mut child = node::start(self.keeper(), self.command("tor"), &dir)?;
+        let mut child = node::start(self.exit_handler(), self.command("tor"), &dir)?;
         node::wait_for_log(&dir, &mut child, "Bootstrapped 100%", 90)?;
         let hostname = std::fs::read_to_string(hs_dir.join("hostname"))
             .context("the service has no hostname")?;
@@ -110,7 +110,7 @@ impl Lab {
         // Else the first run's line that it is ready would be taken for this run's.
         let log = node::log(&dir);
         std::fs::rename(&log, log.with_extension("earlier.log"))?;
-        let mut child = node::start(self.keeper(), self.command("tor"), &dir)?;
+        let mut child = node::start(self.exit_handler(), self.command("tor"), &dir)?;
         node::wait_for_log(&dir, &mut child, "Bootstrapped 100%", 90)?;
         Ok(OnionService { pid: child.id(), control_port, ..service.clone() })
     }

@@ -31,7 +31,7 @@ impl Rough {
     /// # Errors
     /// When no network namespace can be made.
     pub fn machine(&self) -> Result<Machine> {
-        let host = self.router.add_host(self.lab.keeper(), 0)?;
+        let host = self.router.add_host(self.lab.exit_handler(), 0)?;
         let lab = Lab { far: Some(host.namespace.clone()), ..self.lab.handle()? };
         let relays = self.relays.iter().map(|relay| (relay.host.address, relay.nickname.clone()));
         let machine = Machine { lab, host, relays: relays.collect() };

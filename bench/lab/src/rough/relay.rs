@@ -13,8 +13,8 @@ use super::Machine;
 use super::faults::{Creates, Field, Switches};
 use super::roles::Role;
 use super::router::Host;
+use crate::exit_handler::ExitHandler;
 use crate::far::lock;
-use crate::keeper::Keeper;
 use crate::{Relay, measure, namespaces, node, wait_until};
 
 /// A [`Relay`] that misbehaves on demand. Each fault lasts until it is switched off.
@@ -27,8 +27,8 @@ pub struct RoughRelay {
     pub(super) host: Arc<Host>,
     /// Shared with its process.
     pub(super) switches: Switches,
-    /// The lab's keeper.
-    pub(super) keeper: Keeper,
+    /// The lab's exit handler.
+    pub(super) exit_handler: ExitHandler,
 }
 
 impl Deref for RoughRelay {
@@ -166,7 +166,7 @@ impl RoughRelay {
     pub(super) fn spawn(&self) -> Result<Child> {
         let mut tor = namespaces::inside(&self.host.namespace, "env");
         tor.args(&self.switches.environment).arg("tor");
-        node::start(&self.keeper, tor, &self.dir)
+        node::start(&self.exit_handler, tor, &self.dir)
     }
 }
 

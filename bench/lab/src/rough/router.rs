@@ -15,8 +15,8 @@ use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags};
 use rand::RngExt as _;
 use tappers::{Interface, Tun};
 
+use crate::exit_handler::ExitHandler;
 use crate::far::lock;
-use crate::keeper::Keeper;
 use crate::namespaces::{ip, within};
 
 /// Milliseconds from a host of one region to a host of another.
@@ -111,13 +111,13 @@ impl Router {
         lock(&self.0.table).has_delay = has_delay;
     }
 
-    /// Makes a host, which the keeper removes with all its processes.
-    pub(super) fn add_host(&self, keeper: &Keeper, region: usize) -> Result<Arc<Host>> {
+    /// Makes a host, which the exit handler removes with all its processes.
+    pub(super) fn add_host(&self, exit_handler: &ExitHandler, region: usize) -> Result<Arc<Host>> {
         let namespace = format!("rblab{}h", rand::rng().random::<u32>());
         ip(&format!("netns add {namespace}"))?;
-        // The new process of an upgrade is on no keeper's list.
-        keeper.undo(&format!("ip netns pids {namespace} | xargs -r kill -s KILL"))?;
-        keeper.undo(&format!("ip netns delete {namespace}"))?;
+        // The new process of an upgrade is on no exit handler's list.
+        exit_handler.undo(&format!("ip netns pids {namespace} | xargs -r kill -s KILL"))?;
+        exit_handler.undo(&format!("ip netns delete {namespace}"))?;
         let mut device = within(&namespace, || Ok(Tun::new_named(Interface::new("uplink")?)?))
             .context("cannot make a TUN device")?;
         device.set_nonblocking(true)?;

@@ -13,7 +13,7 @@ use super::relay::dos_log;
 use super::roles::Role;
 use super::router::Router;
 use super::{Rough, RoughOptions, RoughRelay};
-use crate::keeper::Keeper;
+use crate::exit_handler::ExitHandler;
 use crate::parameters::dos_torrc;
 use crate::{
     Lab, LabOptions, Progress, Record, Relay, Size, first_consensus, network, node, require,
@@ -39,9 +39,9 @@ impl Rough {
         progress.tell("making keys");
         let dir = tempfile::Builder::new().prefix("rustbalance-lab-").tempdir()?.keep();
         crate::set_private(&dir)?;
-        let keeper = Keeper::start(&dir)?;
+        let exit_handler = ExitHandler::start(&dir)?;
         let router = Router::start()?;
-        let relays = configure(&dir, &keeper, &router, options)?;
+        let relays = configure(&dir, &exit_handler, &router, options)?;
         let plain: Vec<Relay> = relays.iter().map(|relay| relay.relay.clone()).collect();
         first_consensus::start(&plain, &mut progress, |at| relays[at].spawn())?;
         router.set_delay(options.delay);
@@ -54,7 +54,8 @@ impl Rough {
             voting_seconds: VOTING_SECONDS,
             holder: std::process::id(),
         };
-        let lab = Lab { dir, record, keeper, counter: AtomicU32::new(0), quiet: true, far: None };
+        let lab =
+            Lab { dir, record, exit_handler, counter: AtomicU32::new(0), quiet: true, far: None };
         Ok(Rough { lab, relays, router, machine_mtu: options.machine_mtu })
     }
 }
@@ -62,7 +63,7 @@ impl Rough {
 /// Makes each relay's host, keys and torrc.
 fn configure(
     dir: &Path,
-    keeper: &Keeper,
+    exit_handler: &ExitHandler,
     router: &Router,
     options: RoughOptions,
 ) -> Result<Vec<RoughRelay>> {
@@ -78,7 +79,7 @@ fn configure(
                 (Role::FurtherGuard, Some(first)) => first + number % 2,
                 _ => hosts.len(),
             };
-            let host = router.add_host(keeper, REGIONS[place % REGIONS.len()])?;
+            let host = router.add_host(exit_handler, REGIONS[place % REGIONS.len()])?;
             let address = host.address.to_string();
             relays.push(Relay::planned(
                 dir,
@@ -109,7 +110,7 @@ fn configure(
             role,
             host,
             switches,
-            keeper: Keeper::of_another(dir),
+            exit_handler: ExitHandler::of_another(dir),
         });
     }
     Ok(configured)

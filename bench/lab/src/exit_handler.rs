@@ -55,18 +55,18 @@ rm -rf "$dir"
 "#;
 
 /// The shell that cleans up, and the lists that it reads.
-pub(crate) struct Keeper {
+pub(crate) struct ExitHandler {
     /// The directory with the lists.
     dir: PathBuf,
     /// The shell; `None` where another process has started it.
     shell: Mutex<Option<Child>>,
 }
 
-impl Keeper {
+impl ExitHandler {
     /// Start one for `dir`, which is removed at the end.
-    pub(crate) fn start(dir: &Path) -> Result<Keeper> {
+    pub(crate) fn start(dir: &Path) -> Result<ExitHandler> {
         let shell = Command::new("/bin/sh")
-            .args(["-c", SCRIPT, "rustbalance-lab-keeper"])
+            .args(["-c", SCRIPT, "rustbalance-lab-exit-handler"])
             .arg(dir)
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
@@ -74,13 +74,13 @@ impl Keeper {
             // Ctrl-C goes to the terminal's process group, which this is not in.
             .process_group(0)
             .spawn()
-            .context("cannot start the lab's keeper, /bin/sh")?;
-        Ok(Keeper { dir: dir.to_owned(), shell: Mutex::new(Some(shell)) })
+            .context("cannot start the lab's exit handler, /bin/sh")?;
+        Ok(ExitHandler { dir: dir.to_owned(), shell: Mutex::new(Some(shell)) })
     }
 
-    /// The keeper that another process has started for `dir`.
-    pub(crate) fn of_another(dir: &Path) -> Keeper {
-        Keeper { dir: dir.to_owned(), shell: Mutex::new(None) }
+    /// The exit handler that another process has started for `dir`.
+    pub(crate) fn of_another(dir: &Path) -> ExitHandler {
+        ExitHandler { dir: dir.to_owned(), shell: Mutex::new(None) }
     }
 
     /// Put a process on the list.
@@ -113,11 +113,11 @@ impl Keeper {
             .append(true)
             .open(&path)
             .with_context(|| format!("cannot open {}", path.display()))?;
-        file.write_all(line.as_bytes()).context("cannot write to the keeper's list")
+        file.write_all(line.as_bytes()).context("cannot write to the exit handler's list")
     }
 }
 
-impl Drop for Keeper {
+impl Drop for ExitHandler {
     fn drop(&mut self) {
         let shell = self.shell.get_mut().map(Option::take).ok().flatten();
         if let Some(mut shell) = shell {
