@@ -256,7 +256,7 @@ fn a_flooded_node_is_replaced_while_clients_come() {
     let now = timed("from the flood to the swap", || others_named(&nodes, &before));
     let flooded = (0..3).max_by_key(|at| introductions(&nodes[*at])).expect("there are nodes");
     assert!(!now.contains(&flooded), "{before:?} {now:?}");
-    flood.wait_until_sent(500);
+    flood.wait_until_sent(500, 90);
     let tally = visitors.finish();
     println!("in the flood: {tally}");
     assert!(tally.lost() <= 1 + tally.len() / 20, "{tally}");

@@ -62,7 +62,7 @@ fn a_tokio_program_serves_changes_its_backends_and_stops() {
 
     for (command, text) in [("maintenance", "It works"), ("open", "Hello, circuit")] {
         program.type_line(command);
-        eventually("the ports change", 60, || page().contains(text));
+        eventually("the ports change", 10, || page().contains(text));
     }
     program.type_line("stop");
     assert!(program.wait(30).success(), "{}", program.log());

@@ -61,10 +61,9 @@ fn silent_circuits_neither_shut_the_door_nor_touch_a_download() {
     // There is room for those of the last ten seconds, which may not be closed yet.
     let pace = Duration::from_millis(500);
     let flood = Introducer::start(lab(), client(), &service.onion, Meeting::Silent, pace);
-    flood.wait_until_sent(300);
     service.wait_until("far more silent circuits came than there is memory for", 300, || {
         assert_eq!(memory(&service, "refused_total"), 0, "{}", service.report());
-        memory(&service, "circuits_closed_unused_total") >= 100
+        flood.sent() >= 300 && memory(&service, "circuits_closed_unused_total") >= 100
     });
     assert!((0..5).all(|_| reaches(client(), &service.onion)), "{}", service.report());
     drop(flood);

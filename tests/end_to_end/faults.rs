@@ -35,7 +35,7 @@ fn a_backend_that_dies_in_mid_stream_ends_the_stream_and_nothing_else() {
         let text = format!("{:#}", fetched.expect_err("a tenth of a body is no answer"));
         assert!(text.contains("body has") || text.contains("broke off"), "{text}");
     }
-    service.wait_until("no stream is open", 30, || service.total("streams_open") == 0);
+    service.wait_until("no stream is open", 10, || service.total("streams_open") == 0);
     assert_eq!(service.main()["state"], "ready");
 }
 
@@ -118,7 +118,7 @@ fn a_second_sigterm_ends_at_once() {
     assert!(echoes(&mut stream, 1000));
     service.signal(Signal::SIGTERM);
     service.wait_for_state("draining", 30);
-    assert!(service.stop(15).success(), "{}", service.log());
+    assert!(service.stop(5).success(), "{}", service.log());
 }
 
 /// As after a move to another machine without the file, from one whose clock was ahead.

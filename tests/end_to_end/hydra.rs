@@ -80,7 +80,7 @@ fn tells_who_knows_what_was_not_published(service: &Process, leak: &Place) {
     let points = service.wait_until("the standby's points are known", 30, read);
     // Far too few for a flood.
     let spy = Introducer::at(lab(), client(), &service.onion, &points, Duration::from_secs(5));
-    spy.wait_until_sent(1);
+    spy.wait_until_sent(1, 60);
     service.wait_for_log("an introduction point that was never published", 60);
     let known = instances(service, |one| one["unnamed_introductions_total"] != 0);
     assert_eq!(known, with_role(service, "standby"));

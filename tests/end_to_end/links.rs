@@ -24,10 +24,10 @@ fn start(config: Config) -> Option<(Lab, Far, Process)> {
     Some((lab, far, service))
 }
 
-/// Upgrades twice while a stream moves bytes both ways, and asserts that none of `relays` is
-/// dialled again. The second new process is stopped while the old one's stream goes through it.
-fn upgrade_twice(service: &Process, far: &Far, relays: &[String]) {
-    let before = far.reached().len();
+/// Upgrades twice while a stream moves bytes both ways, and asserts that no relay is dialled
+/// again. The second new process is stopped while the old one's stream goes through it.
+fn upgrade_twice(service: &Process, far: &Far) {
+    let before = far.reached();
     for round in 1..=2 {
         let (old, mut stream) = (service.serving().expect("a process answers"), service.open());
         let new = std::thread::scope(|scope| {
@@ -53,15 +53,15 @@ fn upgrade_twice(service: &Process, far: &Far, relays: &[String]) {
         }
     }
     assert_lacks(&service.log(), &[RATIONED]);
-    let mut again = far.reached().split_off(before);
-    again.retain(|relay| relays.contains(relay));
+    let mut again = far.reached().split_off(before.len());
+    again.retain(|relay| before.contains(relay));
     assert_eq!(again, [""; 0], "{}", service.log());
 }
 
 #[test]
 fn the_guards_of_two_stacks_see_no_second_link_and_open_streams_go_on() {
     let Some((_lab, far, service)) = start(Config::new().with("turbo.stacks = 2")) else { return };
-    upgrade_twice(&service, &far, &far.reached());
+    upgrade_twice(&service, &far);
 }
 
 #[test]
@@ -69,14 +69,13 @@ fn direct_links_pass_too() {
     let Some((lab, far, service)) = start(Config::new().with(NATIVE).single_onion()) else {
         return;
     };
-    // Only an open link can pass: not one in its handshake, nor one that the start has closed.
-    let open = service.wait_until("every connection is an open link", 60, || {
-        let (connections, status) = (links(service.pid(), lab.relays()), service.status());
+    // A link in its handshake cannot pass.
+    service.wait_for("every connection is an open link", 60, |status| {
         let direct = status["direct_links"].number() as usize;
-        (direct > 0 && connections.len() == direct + status["links"].list().len())
-            .then(|| Vec::from_iter(connections.into_iter().map(|(_, relay)| relay)))
+        let connections = links(service.pid(), lab.relays()).len();
+        direct > 0 && connections == direct + status["links"].list().len()
     });
-    upgrade_twice(&service, &far, &open);
+    upgrade_twice(&service, &far);
 }
 
 #[test]

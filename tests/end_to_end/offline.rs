@@ -35,7 +35,7 @@ fn a_node_with_credentials_alone_is_found_by_both_clients() {
 
     // Credentials that have ended: the service is as it was for who has its descriptor.
     give(&master.derive("ended.periods", "2", clock::wall() - 7 * lab().period()));
-    let ended = service.wait_for_main("the end", 30, |main| main["vault"]["state"] == "expired");
+    let ended = service.wait_for_main("the end", 10, |main| main["vault"]["state"] == "expired");
     assert_eq!(ended["state"], "degraded", "{ended:#}");
     assert_has(ended["reason"].text(), &["ended at", "key derive"]);
     service.visit(1);
@@ -43,9 +43,9 @@ fn a_node_with_credentials_alone_is_found_by_both_clients() {
     // What cannot be read changes nothing.
     let whole = master.offline.bytes("main.periods");
     give(&master.offline.write_private("half.periods", &whole[..whole.len() / 2]));
-    service.wait_for_log("is cut off", 30);
+    service.wait_for_log("is cut off", 10);
     give(&Master::new(lab()).derive("main.periods", MANY, clock::wall()));
-    service.wait_for_log("another onion address", 30);
+    service.wait_for_log("another onion address", 10);
     assert_eq!(service.main()["onion"], service.onion);
 
     // New ones are published at once.

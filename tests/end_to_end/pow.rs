@@ -18,8 +18,9 @@ const REQUESTS: u64 = 10;
 /// The flood is of 30 introductions a second at most. A slow machine sends a tenth of that.
 pub(crate) const PACE: Duration = Duration::from_millis(200);
 
-/// A queue's rate that lies below every flood's. With less, a client that has paid would wait for
-/// a second, and raise the effort.
+/// A queue's rate that lies below every flood's: at 5, a slow machine's flood forms no queue. No
+/// assertion depends on the rate, and a lower one leaves paying clients fewer places. With less
+/// than 2, a client that has paid would wait for a second, and raise the effort.
 pub(crate) const RATE: u32 = 2;
 
 /// Returns the table, for a queue that so many leave in a second.
@@ -69,7 +70,7 @@ fn clients_that_solve_the_puzzle_are_served_in_a_flood_and_a_solution_works_once
         wait_for(&service, "suggested_effort", |effort| effort > 0);
         let is_new =
             |one: &Value| is_uploaded(one) && !before.values().any(|it| one["revision"] == *it);
-        service.wait_for_main("new descriptors", 200, |main| {
+        service.wait_for_main("new descriptors", 60, |main| {
             main["descriptors"].list().iter().all(is_new)
         });
         wait_for_renewal(&service, 1);

@@ -72,7 +72,7 @@ fn assert_keys(service: &Process, state: &str) {
 
 #[track_caller]
 fn wait_for_keys(service: &Process, state: &str) {
-    service.wait_for_main(state, 30, |main| main["vault"]["state"] == state);
+    service.wait_for_main(state, 5, |main| main["vault"]["state"] == state);
 }
 
 /// A client that knows the points of an earlier process finds the new ones after a while.

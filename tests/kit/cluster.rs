@@ -3,13 +3,12 @@
 use std::net::SocketAddr;
 use std::ops::{Deref, DerefMut};
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 
-use crate::{Client, Config, Found, Json as _, Lab, Place, Process, Value, wait_until};
+use crate::{Client, Config, Found, Json as _, Lab, Place, Process, Value, or_panic, wait_until};
 
-/// Longest until all nodes agree on something, on a machine that carries the network as well. More
-/// than a minute: a point that has to leave its relay to another node's, and finds none free in the
-/// lab, looks again after a minute.
+/// Only catches nodes that never agree. More than a minute: a point that has to leave its relay to
+/// another node's, and finds none free in the lab, looks again after a minute.
 const AGREED_SECONDS_MAX: u64 = 90;
 
 /// The group of the first node's process; those of the others follow.
@@ -149,10 +148,7 @@ impl DerefMut for Cluster {
 /// Returns the value, or panics with the error and with all that the nodes say.
 #[track_caller]
 pub fn expect<T>(nodes: &[Process], result: Result<T>) -> T {
-    match result {
-        Ok(value) => value,
-        Err(error) => panic!("{error:#}\n{}", String::from_iter(nodes.iter().map(Process::report))),
-    }
+    or_panic(result.with_context(|| String::from_iter(nodes.iter().map(Process::report))))
 }
 
 /// Waits for a condition.

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use toml::{Table, Value};
 
-use crate::{Lab, NO_NETWORK, Place, Process, Program};
+use crate::{Lab, NO_NETWORK, Place, Process, Program, or_panic};
 
 /// Settings, to which each method adds. Its text is the configuration file.
 ///
@@ -268,10 +268,7 @@ impl fmt::Display for Config {
 
 #[track_caller]
 fn parse(lines: &str) -> Table {
-    match lines.parse() {
-        Ok(tables) => tables,
-        Err(error) => panic!("{error}"),
-    }
+    or_panic(lines.parse::<Table>())
 }
 
 fn merge(old: &mut Table, new: Table) {

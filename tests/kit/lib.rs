@@ -32,8 +32,8 @@ pub use rustbalance_lab::client::fresh_user;
 pub use rustbalance_lab::disk::SmallDisk;
 pub use rustbalance_lab::measure::has_ended;
 pub use rustbalance_lab::{
-    Answer, Client, Lab, LabOptions, NO_NETWORK, NginxConfig, Program, repository, send_signal,
-    skipped, skipped_in_part, wait_until,
+    Answer, Client, Lab, LabOptions, NO_NETWORK, NginxConfig, Program, or_panic, repository,
+    send_signal, skipped, skipped_in_part, wait_until,
 };
 pub use rustbalance_types::clock;
 pub use serde_json::{Value, json};

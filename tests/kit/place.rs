@@ -7,7 +7,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 
-use crate::Answer;
+use anyhow::Context as _;
+
+use crate::{Answer, or_panic};
 
 /// A directory that only its owner can use. It is removed when the last clone is dropped.
 #[derive(Clone, Debug)]
@@ -213,8 +215,5 @@ pub fn write(path: impl AsRef<Path>, contents: impl AsRef<[u8]>) {
 
 #[track_caller]
 fn on_file<T>(path: &Path, act: impl FnOnce(&Path) -> std::io::Result<T>) -> T {
-    match act(path) {
-        Ok(value) => value,
-        Err(error) => panic!("{}: {error}", path.display()),
-    }
+    or_panic(act(path).with_context(|| path.display().to_string()))
 }

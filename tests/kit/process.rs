@@ -12,13 +12,16 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, anyhow, ensure};
 
 use crate::{
-    Answer, Client, Config, Json as _, Place, Program, Signal, Value, Words, clock, wait_until,
+    Answer, Client, Config, Json as _, Place, Program, Signal, Value, Words, clock, or_panic,
+    wait_until,
 };
 
-/// Longest wait for a start.
+/// Only catches a start that hangs: no test depends on the machine's speed.
 const READY_SECONDS_MAX: u64 = 240;
-/// Longest wait for the status.
+/// Only catches a request for the status that hangs.
 const STATUS_SECONDS_MAX: u64 = 15;
+/// How long a wait outlasts the process. Its files close a moment before `/proc` shows its end.
+const EXIT_GRACE: Duration = Duration::from_secs(2);
 
 /// `rustbalance run`, with the state directory `state` in its place. It has the methods of
 /// [`Program`], and is killed when dropped.
@@ -194,7 +197,8 @@ impl Process {
         format!("{:#}\n{}", self.try_status().unwrap_or_default(), self.log())
     }
 
-    /// Waits for any condition.
+    /// Waits for any condition, but no longer than the process or a successor runs. This holds for
+    /// all its waits; [`eventually`] is for a condition that comes true later.
     #[track_caller]
     pub fn wait_until<F: Found>(
         &self,
@@ -202,7 +206,14 @@ impl Process {
         seconds: u64,
         mut condition: impl FnMut() -> F,
     ) -> F::Value {
-        self.expect(wait_until(what, seconds, || condition().found()))
+        let mut gone_at = None;
+        let found = wait_until(what, seconds, || {
+            gone_at = gone_at.or_else(|| self.is_gone().then(clock::now));
+            let is_over = gone_at.is_some_and(|at| clock::since(at) > EXIT_GRACE);
+            let status = self.ended().filter(|_| is_over);
+            condition().found().map(Ok).or_else(|| Some(Err(ended(what, status?))))
+        });
+        self.expect(found.flatten())
     }
 
     /// Waits until its status meets a condition, and returns that status.
@@ -266,9 +277,14 @@ impl Process {
         tasks.flatten().filter_map(thread).collect()
     }
 
+    /// A successor inherits the output. One that was started beside it takes over the admin socket.
+    fn is_gone(&self) -> bool {
+        self.ended().is_some() && !self.has_writer() && UnixStream::connect(self.socket()).is_err()
+    }
+
     fn while_running(&self, what: &str, mut condition: impl FnMut() -> bool) -> Result<()> {
         let result = wait_until(what, READY_SECONDS_MAX, || match self.ended() {
-            Some(status) => Some(Err(anyhow!("{what}: the process has ended, {status}"))),
+            Some(status) => Some(Err(ended(what, status))),
             None => condition().then_some(Ok(())),
         });
         result.flatten().map_err(|error| anyhow!("{error}\n{}", self.report()))
@@ -318,10 +334,35 @@ pub fn api(socket: &Path, route: &str, body: &str, seconds: u64) -> Result<Value
     Ok(serde_json::from_str(body)?)
 }
 
-#[track_caller]
-fn or_panic<T>(result: Result<T>) -> T {
-    match result {
-        Ok(value) => value,
-        Err(error) => panic!("{error:#}"),
+fn ended(what: &str, status: ExitStatus) -> anyhow::Error {
+    anyhow!("{what}: the process has ended, {status}")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::{Command, Stdio};
+
+    use crate::{Place, Process, Program, eventually};
+
+    fn shell(script: &str) -> Process {
+        let mut command = Command::new("sh");
+        command.args(["-c", script]).stdin(Stdio::piped());
+        Process::of(Program::start(&mut command), &Place::new())
+    }
+
+    #[test]
+    #[should_panic(expected = "the process has ended, exit status: 3")]
+    fn a_wait_ends_with_the_process() {
+        shell("exit 3").wait_for_log("never", 300);
+    }
+
+    #[test]
+    fn a_successor_counts_as_the_process() {
+        let process = shell("exec 3<&0; { read -r line <&3; echo $line; } &");
+        process.wait(90);
+        assert!(!process.is_gone());
+        process.type_line("took over");
+        process.wait_for_log("took over", 90);
+        eventually("the successor ends", 90, || process.is_gone());
     }
 }

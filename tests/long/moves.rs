@@ -218,7 +218,7 @@ fn flood(
     };
     let quiet = ask_for_a_minute();
     let flood = Introducer::start(lab, &clients.0, onion, Meeting::Nonsense, FLOOD_PACE);
-    flood.wait_until_sent(1);
+    flood.wait_until_sent(1, 60);
     let flooded = ask_for_a_minute();
     println!("Hydra: {with_hydra}; {} introductions; replaced after {replaced:.1?}", flood.sent());
     for (client, (before, within)) in ["C tor", "arti"].iter().zip(quiet.iter().zip(&flooded)) {

@@ -92,7 +92,7 @@ fn an_unpaid_flood_is_refused() {
     wait_for_renewal(&ours, 1);
     drop(flood);
     let flood = Introducer::start(&lab, &client, &ours.onion, Meeting::Nowhere, PACE / 10);
-    flood.wait_until_sent(INTRODUCTIONS);
+    flood.wait_until_sent(INTRODUCTIONS, 360);
     drop(flood);
     ours.wait_until("nine in ten are refused", 200, || {
         pow(&ours, "expired_total") + pow(&ours, "trimmed_total") >= INTRODUCTIONS as u64 * 9 / 10
@@ -113,7 +113,7 @@ fn a_returning_client_is_moved_to_the_puzzle_in_each_flood_and_an_upgrade_keeps_
         assert!(reaches(&holder, &ours.onion), "{}", ours.log());
         let verified = pow(&ours, "verified_total");
         let flood = Introducer::following(&lab, &client, &ours.onion, Meeting::Nowhere, 2 * PACE);
-        flood.wait_until_sent(1);
+        flood.wait_until_sent(1, 120);
         let begun = clock::now();
         ours.wait_until("the client has solved a puzzle", 200, || {
             reaches(&holder, &ours.onion) && pow(&ours, "verified_total") > verified

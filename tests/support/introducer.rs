@@ -4,7 +4,8 @@ use std::net::SocketAddr;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use kit::{Client, Lab, Place, Program, Visitors, eventually, wait_until};
+use anyhow::Context as _;
+use kit::{Client, Lab, Place, Program, Visitors, eventually, or_panic, wait_until};
 
 /// Between two fetches of the descriptor. The lab's clients ask an HSDir once in 5 s.
 const FETCH_INTERVAL: Duration = Duration::from_secs(3);
@@ -69,21 +70,15 @@ impl Introducer {
         place.write("stock", "200");
         let pace = Duration::from_millis(300);
         let introducer = Introducer::begin(place, lab, client, onion, Meeting::Nonsense, pace);
-        introducer.wait_until_sent(1);
+        introducer.wait_until_sent(1, 240);
         introducer
     }
 
-    /// Waits until so many introductions were sent, for as long as their number grows.
+    /// Waits until so many introductions were sent.
     #[track_caller]
-    pub fn wait_until_sent(&self, count: usize) {
-        let mut sent = 0;
-        while sent < count {
-            kit::pause(Duration::from_millis(250));
-            match wait_until("an introduction", 240, || Some(self.sent()).filter(|it| *it > sent)) {
-                Ok(now) => sent = now,
-                Err(error) => panic!("{error}, after {sent}: {}", self.failure()),
-            }
-        }
+    pub fn wait_until_sent(&self, count: usize, seconds: u64) {
+        let sent = wait_until("introductions", seconds, || (self.sent() >= count).then_some(()));
+        or_panic(sent.with_context(|| format!("{} were sent: {}", self.sent(), self.failure())));
     }
 
     /// Returns the number of introductions so far.

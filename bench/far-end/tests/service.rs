@@ -183,7 +183,8 @@ fn a_flood_moves_to_new_keys_with_the_descriptor_and_paying_users_are_served_thr
     // A user that comes to a point as it closes is lost, so the flood first lasts until the points
     // have been renewed.
     let is_renewed = || site.service.logged("the old ones close") > 0;
-    site.service.wait_until("a renewal", 200, || flood("unpaid", 0)["effort"] == 8 && is_renewed());
+    let renews = |_| flood("unpaid", 0)["effort"] == 8 && is_renewed();
+    assert!((0..15).any(renews), "{}", site.service.report());
     for kind in ["unpaid", "forged"] {
         let answer = flood(kind, 2);
         assert!(answer["bytes"] == 7000 && answer["offered"].as_u64() > Some(0), "{answer}");

@@ -68,7 +68,7 @@ pub use self::ports::free_port;
 pub use self::program::{Answer, Program, send_signal};
 pub use self::service::{OnionService, OnionServiceSpec};
 pub use self::testing::{replay_corpus, repository, skipped, skipped_in_part};
-pub use self::wait::{Progress, require, wait_until};
+pub use self::wait::{Progress, or_panic, require, wait_until};
 
 /// `[arti]` tables with which nothing leaves this machine, and nothing is found on it.
 pub const NO_NETWORK: &str = "\

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result};
 
-use crate::{Lab, Program, free_port, require, wait_until};
+use crate::{Lab, Program, free_port, or_panic, require, wait_until};
 
 /// The lines of a configuration, besides those that keep nginx in its directory.
 #[derive(Clone, Copy, Debug)]
@@ -69,8 +69,7 @@ impl<'a> NginxConfig<'a> {
             Ok(address) => TcpStream::connect(address).ok().map(drop),
             Err(_) => UnixStream::connect(address).ok().map(drop),
         };
-        wait_until("nginx listens", 30, listens)
-            .unwrap_or_else(|error| panic!("{error}\n{}", nginx.log()));
+        or_panic(wait_until("nginx listens", 30, listens).with_context(|| nginx.log()));
         nginx
     }
 }

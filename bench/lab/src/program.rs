@@ -2,20 +2,24 @@
 
 use std::fs::File;
 use std::io::Write as _;
+use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::{Mutex, OnceLock};
+use std::sync::{Mutex, OnceLock, mpsc};
+use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
+use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
+use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use nix::unistd::Pid;
 
 use crate::exit_handler::ExitHandler;
 use crate::far::lock;
-use crate::{Lab, wait_until};
+use crate::{Lab, or_panic};
 
-/// Longest that a command may take. One that waits for the network gives up earlier.
+/// Only catches a command that hangs. One that waits for the network gives up earlier.
 const COMMAND_SECONDS_MAX: u64 = 300;
 
 /// A running program. It is killed when this is dropped.
@@ -74,9 +78,9 @@ impl Program {
         command: &mut Command,
         redirect: impl FnOnce(&mut Command),
     ) -> Program {
-        let [out, err] = output.each_ref().map(|file| file.try_clone().expect("a descriptor"));
+        let [out, err] = output.each_ref().map(locked_writer);
         redirect(command.stdout(out).stderr(err));
-        let child = command.spawn().unwrap_or_else(|error| panic!("{command:?}: {error}"));
+        let child = or_panic(command.spawn().with_context(|| format!("{command:?}")));
         // The command would hold the write ends of the caller's pipes open.
         command.stdout(Stdio::null()).stderr(Stdio::null());
         Program { child: Mutex::new(child), output, successors: OnceLock::new() }
@@ -129,13 +133,32 @@ impl Program {
         lock(&self.child).try_wait().expect("the process is our child")
     }
 
-    /// Waits for its end.
+    /// Returns whether it, or a process that has inherited its output, can still write to that.
+    pub fn has_writer(&self) -> bool {
+        self.output.iter().any(|file| file.try_lock().is_err() || file.unlock().is_err())
+    }
+
+    /// Waits for its end. This does not poll, so a benchmark can time it.
     #[track_caller]
     pub fn wait(&self, seconds: u64) -> ExitStatus {
-        match wait_until("the process ends", seconds, || self.ended()) {
-            Ok(status) => status,
-            Err(error) => panic!("{error}\n{}", self.log()),
+        if self.ended().is_none() {
+            let child = Pid::from_raw(self.pid().cast_signed());
+            let (sender, end) = mpsc::sync_channel(1);
+            std::thread::spawn(move || {
+                // `WNOWAIT` leaves the exit status to `Child`.
+                let flags = WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT;
+                while waitid(Id::Pid(child), flags) == Err(Errno::EINTR) {}
+                let _ = sender.send(());
+            });
+            let _ = end.recv_timeout(Duration::from_secs(seconds));
         }
+        or_panic(self.ended().with_context(|| {
+            format!(
+                "no end within {seconds} s
+{}",
+                self.log()
+            )
+        }))
     }
 
     /// Closes its input, and waits for its end, which no signal may cause.
@@ -215,7 +238,15 @@ fn nameless() -> File {
     tempfile::tempfile().expect("a temporary file can be made")
 }
 
-/// Leaves the file's offset alone, at which the program writes.
+/// Opens an output again, for the program. The lock lasts until the last process that has inherited
+/// this descriptor closes it (flock(2)).
+fn locked_writer(output: &File) -> File {
+    let path = format!("/proc/self/fd/{}", output.as_raw_fd());
+    let writer = File::options().append(true).open(path).expect("the output is writable");
+    writer.lock_shared().expect("the output can be locked");
+    writer
+}
+
 fn read(file: &File) -> String {
     let mut bytes = vec![0; file.metadata().expect("the file is open").len() as usize];
     file.read_exact_at(&mut bytes, 0).expect("the file only grows");

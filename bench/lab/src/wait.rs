@@ -1,5 +1,6 @@
 //! Waits for conditions, shows progress to people, and finds missing programs.
 
+use std::fmt::Display;
 use std::io::{IsTerminal as _, Write as _};
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -12,6 +13,15 @@ use anyhow::{Result, bail};
 /// When it has not within `seconds`.
 pub fn wait_until<T>(what: &str, seconds: u64, condition: impl FnMut() -> Option<T>) -> Result<T> {
     Ok(crate::testing::wait_until(what, seconds, condition)?)
+}
+
+/// Returns the value, or panics with the error and its causes.
+#[track_caller]
+pub fn or_panic<T>(result: Result<T, impl Display>) -> T {
+    match result {
+        Ok(value) => value,
+        Err(error) => panic!("{error:#}"),
+    }
 }
 
 /// Packages of Debian that programs come in.

@@ -56,5 +56,13 @@ fn a_port_a_backend_and_a_service_are_added_node_by_node() {
     all(&nodes, "all serve one address", |node| {
         added(node)["onion"] == onion && added(node)["state"] == "ready"
     });
+    // A node can be ready before the publisher has uploaded the added service's descriptors.
+    agreed(&nodes, "every HSDir has the descriptors", || {
+        nodes.iter().map(added).any(|service| {
+            let taken = service["descriptors"].each("hsdirs_ok");
+            let is_whole = taken == service["descriptors"].each("hsdirs_total");
+            is_whole && taken.iter().min().is_some_and(|least| *least > 0)
+        })
+    });
     assert_eq!(page_of(onion.text()), b"Hello");
 }

@@ -87,7 +87,7 @@ fn a_message_from_a_freeze_is_refused_as_a_replay_after_a_later_crash() {
     service.serves(&client);
     let freeze = disk.freeze();
     let replays = Introducer::start(&lab, &client, &service.onion, Meeting::Repeated, secs(1));
-    replays.wait_until_sent(3);
+    replays.wait_until_sent(3, 40);
     drop(freeze);
     // The thread `disk` keeps its order, so this client's tag follows those from the freeze.
     service.serves(&client);
