@@ -252,7 +252,7 @@ fn a_flooded_node_is_replaced_while_clients_come() {
     timed("20 requests before the flood", || visit(client(), &nodes, 20));
 
     let flood = Introducer::stocked(lab(), client(), &nodes[0].onion);
-    let visitors = Visitors::fetching_calmly(client(), &nodes[0].onion);
+    let visitors = Visitors::with_backoff(client(), &nodes[0].onion, 1);
     let now = timed("from the flood to the swap", || others_named(&nodes, &before));
     let flooded = (0..3).max_by_key(|at| introductions(&nodes[*at])).expect("there are nodes");
     assert!(!now.contains(&flooded), "{before:?} {now:?}");

@@ -31,7 +31,7 @@ fn three_programs_outlive_the_one_that_had_the_key_and_no_disk_has_it() {
     served();
 
     let _stirring = stir(client());
-    let visitors = Visitors::fetching_calmly(client(), &onion);
+    let visitors = Visitors::with_backoff(client(), &onion, 1);
     served();
     let killed = clock::now();
     a.process.kill();

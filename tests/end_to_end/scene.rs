@@ -444,7 +444,7 @@ pub(crate) fn let_come(visitors: &Visitors, count: usize) {
 pub(crate) fn loses_no_request(service: &Process, change: impl FnOnce()) {
     let _stirring = stir(client());
     let before = CLIENT.log().len();
-    let visitors = Visitors::fetching_calmly(client(), &service.onion);
+    let visitors = Visitors::with_backoff(client(), &service.onion, 1);
     change();
     let tally = visitors.finish();
     let said = CLIENT.log().split_off(before);

@@ -38,16 +38,19 @@ pub enum Keys {
 }
 
 impl Config {
+    /// Adds the table `[cluster]`, and changes no other default.
+    #[must_use]
+    pub fn cluster(self, name: &str, listen: SocketAddr) -> Config {
+        self.with(format!("[cluster]\nenabled = true\nname = '{name}'\nlisten = '{listen}'"))
+    }
+
     /// Makes this a node with one instance. `key` is a path, or `cluster`.
     #[must_use]
     pub fn node(self, number: usize, key: &str, listen: SocketAddr) -> Config {
         // Machines have addresses of their own: relays bound the circuits for each.
-        let node = self.instances(1).set("service.key", key).with(format!(
-            "turbo.source_addresses = ['127.0.1.{}']\n\
-             [cluster]\nenabled = true\nname = '{}'\nlisten = '{listen}'",
-            number + 1,
-            NAMES[number],
-        ));
+        let sources = format!("turbo.source_addresses = ['127.0.1.{}']", number + 1);
+        let node = self.instances(1).set("service.key", key).with(sources);
+        let node = node.cluster(NAMES[number], listen);
         if nix::unistd::geteuid().is_root() { node.group(GROUPS + number as u32) } else { node }
     }
 }

@@ -66,18 +66,17 @@ impl Visitors {
 
     /// Fetches `/` of port 80 on new circuits, one request after another.
     pub fn fetching(client: &Client, onion: &str) -> Visitors {
-        let (client, onion) = (client.clone(), onion.to_owned());
-        Visitors::in_a_row(move || client.fetch_fresh(&onion, 80, "/").map(drop))
+        Visitors::with_backoff(client, onion, 0)
     }
 
-    /// As [`Visitors::fetching`], but a failure takes at least a second. A client that knows no way
-    /// fails at once, and such failures then count no more than those that take their time.
-    pub fn fetching_calmly(client: &Client, onion: &str) -> Visitors {
+    /// As [`Visitors::fetching`], but a failure takes at least `seconds`. A client that knows no
+    /// way fails at once, and such failures then count no more than those that take their time.
+    pub fn with_backoff(client: &Client, onion: &str, seconds: u64) -> Visitors {
         let (client, onion) = (client.clone(), onion.to_owned());
         Visitors::in_a_row(move || {
             let begun = clock::now();
             client.fetch_fresh(&onion, 80, "/").map(drop).inspect_err(|_| {
-                pause(Duration::from_secs(1).saturating_sub(clock::since(begun)));
+                pause(Duration::from_secs(seconds).saturating_sub(clock::since(begun)));
             })
         })
     }

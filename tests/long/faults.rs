@@ -51,7 +51,7 @@ fn a_process_that_stood_still_serves_again() {
     let service = Config::new().start(&lab);
     service.signal(Signal::SIGSTOP);
     let visitors =
-        Visitors::fetching_calmly(&client.clone().with_timeout(secs(10)), &service.onion);
+        Visitors::with_backoff(&client.clone().with_timeout(secs(10)), &service.onion, 1);
     pause(secs(90));
     assert!(visitors.finish().times().is_empty(), "it stands still");
     service.signal(Signal::SIGCONT);
@@ -85,7 +85,7 @@ fn a_clock_that_jumps_both_ways_is_survived_without_a_restart() {
     service.serves(&client);
     for (jump, is_fast) in [("+2h", true), ("-2h", false), ("+10m", true)] {
         let visitors =
-            Visitors::fetching_calmly(&client.clone().with_timeout(secs(30)), &service.onion);
+            Visitors::with_backoff(&client.clone().with_timeout(secs(30)), &service.onion, 1);
         wall.set(jump);
         if is_fast {
             // The consensus has expired by this clock, and not by the guard's.

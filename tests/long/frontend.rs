@@ -95,7 +95,7 @@ fn beside_c_tor_no_visitor_is_lost_on_the_way_in_through_every_change_and_on_the
     wait_for_shares(&checker, frontend, |[_, ours]| ours == 0);
 
     let visitor = new_client(&lab, "visitor").with_timeout(secs(60));
-    let visitors = Visitors::fetching_calmly(&visitor, &frontend.hostname);
+    let visitors = Visitors::with_backoff(&visitor, &frontend.hostname, 1);
     let both_serve = |after: &str| {
         println!("after {after}:");
         wait_for_shares(&checker, frontend, |[tors, ours]| tors > 0 && ours > 0);

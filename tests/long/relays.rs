@@ -27,7 +27,7 @@ fn relays_that_die_one_after_another_are_survived() {
     peer.wait_reachable(&clients[1], 80).expect("C tor serves");
     let loads =
         [(&clients[0], &service.onion), (&clients[1], &peer.hostname)].map(|(client, onion)| {
-            Visitors::fetching_calmly(&client.clone().with_timeout(PATIENCE), onion)
+            Visitors::with_backoff(&client.clone().with_timeout(PATIENCE), onion, 1)
         });
     for relay in lab.relays() {
         lab.stop_relay(relay).expect("the relay runs");

@@ -35,14 +35,14 @@ fn twenty_changes_under_load_lose_no_request_and_leave_nothing_behind() {
     let tor = LoggedClient::start(&lab, "turbo", SHORT_CIRCUITS);
     let client = tor.client.clone().with_timeout(secs(60));
     let service = Config::new().instances(1).start(&lab);
-    let visitors = Visitors::fetching_calmly(&client, &service.onion);
+    let visitors = Visitors::with_backoff(&client, &service.onion, 1);
     pause(QUIET);
     let quiet = visitors.finish();
     let mut held = vec![memory_and_circuits(&service)];
     eprintln!("without changes: {quiet}");
 
     let (given_up_before, begun) = (tor.count(GIVEN_UP), clock::now());
-    let visitors = Visitors::fetching_calmly(&client, &service.onion);
+    let visitors = Visitors::with_backoff(&client, &service.onion, 1);
     for instances in [4, 1].into_iter().cycle().take(CHANGES) {
         service.ask(format!("turbo set {instances}"));
         serves_with(&service, instances);

@@ -183,6 +183,8 @@ impl Bench {
         let void = results
             .iter()
             .find_map(|(subject, result)| Some(format!("{subject}: {:#}", result.as_ref().err()?)));
+        // The reason stands in one line of the report.
+        let void = void.map(|why| why.replace('\n', " "));
         if let Some(why) = &void {
             self.say(&format!("round {} of {} is void: {why}", round + 1, case.1));
         }

@@ -181,7 +181,7 @@ impl FarEnd {
     pub(crate) fn leave(&self, keep: usize) -> Result<()> {
         self.ask("leave", &json!({ "keep": keep }))?;
         kit::wait_until("the circuits close", 60, || {
-            let status = self.service().try_status()?;
+            let status = ours::status(self.service()).ok()?;
             let instances = status["services"][0]["instances"].as_array()?.iter();
             let open: u64 = instances.filter_map(|one| one["rendezvous_open"].as_u64()).sum();
             (open == keep as u64).then_some(())

@@ -2,12 +2,11 @@
 //! so that it voids only a round.
 
 use std::fmt::Display;
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
-use kit::{Config, Lab, Place, Process, Words};
+use anyhow::{Context as _, Result};
+use kit::{Config, Lab, Place, Process, Value};
 
 use crate::processes::{WAIT_SECONDS_MAX, wait};
 use crate::site::WEB;
@@ -15,11 +14,6 @@ use crate::site::WEB;
 /// Returns the defaults, with one service whose port [`WEB`] leads to `backend`.
 pub(crate) fn service(backend: impl Display) -> Config {
     Config::bare().with("[[service]]\nname = 'main'").add_port(WEB, backend)
-}
-
-/// Makes a configuration that of a cluster's node. Unlike [`Config::node`], it changes no default.
-pub(crate) fn node(config: Config, number: usize, listen: SocketAddr) -> Config {
-    config.with(format!("[cluster]\nenabled = true\nname = 'node-{number}'\nlisten = '{listen}'"))
 }
 
 /// Has a process write its log to a new file in the directory of `--logs`, if there is one.
@@ -59,24 +53,21 @@ pub(crate) fn start_together(nodes: &mut [Process]) -> Result<()> {
     {
         wait("the nodes answer", || nodes.iter().all(|node| !node.cluster().is_null()))
             .with_context(|| String::from_iter(nodes.iter().map(|node| node.log())))?;
-        retry(|| ask(founder, "cluster init"))?;
+        retry(|| founder.place.run("cluster init").result())?;
         joiners.iter().try_for_each(|joiner| founder.try_admit(joiner, ""))?;
     }
     nodes.iter_mut().try_for_each(Process::try_wait_until_ready)
 }
 
-/// Runs a command with a process's configuration, and returns its output. It can be timed, since
-/// it does not poll for the command's end as [`Process::run`] does.
-pub(crate) fn ask(process: &Process, words: impl Words) -> Result<String> {
-    let output = process.place.command(words).args(["--config", "rustbalance.toml"]).output()?;
-    let [out, err] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
-    ensure!(output.status.success(), "{}", format!("{err}{out}").replace('\n', " "));
-    Ok(out.trim().to_owned())
+/// Returns a process's status, by the command as an operator runs it. The bounds were measured with
+/// that command's time and CPU, which [`Process::try_status`] does not take.
+pub(crate) fn status(process: &Process) -> Result<Value> {
+    Ok(process.place.run("status --json").result()?.parse()?)
 }
 
 /// Returns the id of an instance that the descriptors name.
 pub(crate) fn named_instance(process: &Process) -> Option<u64> {
-    let status = process.try_status()?;
+    let status = status(process).ok()?;
     let instances = status["services"][0]["instances"].as_array()?;
     instances.iter().find(|instance| instance["role"] == "named")?["id"].as_u64()
 }

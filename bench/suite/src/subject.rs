@@ -217,7 +217,7 @@ fn start_nodes(name: String, site: &Site, count: usize) -> Result<Subject> {
     let config = site.config().instances(1).set("service.key", key.display());
     let mut nodes = Vec::new();
     for (number, place) in (1..).zip(&places) {
-        let node = ours::node(config.clone(), number, kit::free_address());
+        let node = config.clone().cluster(&format!("node-{number}"), kit::free_address());
         // Machines have addresses of their own: relays bound the circuits for each.
         let node = node.with(format!("turbo.source_addresses = ['127.0.2.{number}']"));
         nodes.push(node.launch(&site.lab, place));

@@ -118,7 +118,7 @@ fn download(far: &FarEnd, per_second: u32, bytes: usize) -> Result<Values> {
         let fetching = scope.spawn(|| fetch(per_second));
         while !fetching.is_finished() {
             let begun = kit::pause(Duration::from_secs(1));
-            ours::ask(far.service(), "status --json")?;
+            ours::status(far.service())?;
             status_time = status_time.max(begun.elapsed());
             memory = memory.max(far.subject.tree.memory_bytes());
         }
@@ -138,6 +138,6 @@ fn download(far: &FarEnd, per_second: u32, bytes: usize) -> Result<Values> {
 
 /// Returns the introductions that the service has dropped before their decryption.
 fn dropped_unread(far: &FarEnd) -> Result<f64> {
-    let status = far.service().try_status().context("the service does not answer")?;
+    let status = ours::status(far.service())?;
     number(&status["services"][0]["instances"][0], "queue_full_total")
 }

@@ -11,6 +11,7 @@ use crate::sample::{Sample, Values};
 use crate::site::Site;
 use crate::subject::{Kind, Subject};
 use crate::threads::all_at_once;
+use crate::web::Body;
 
 /// The suite's name.
 pub(crate) const NAME: &str = "memory";
@@ -27,12 +28,14 @@ pub(crate) fn steps(level: Level) -> usize {
 /// Only the large directory has all `kinds`.
 pub(crate) fn run(bench: &mut Bench, kinds: &[Kind]) -> Result<()> {
     let level = bench.level;
+    let body = bench.site.web.body(level.pick(10_000, 1_000_000, 1_000_000))?;
     for (case, directory) in CASES.into_iter().take(steps(level)) {
         let mut kinds = if case == LARGE { kinds } else { &Kind::DEFAULTS }.to_vec();
         // Two of our processes differ more than two of C tor.
         kinds.extend((level != Level::Smoke).then_some(Kind::DEFAULT));
         let subjects = bench.start(&kinds, directory)?;
-        bench.interleave((NAME, case), 1, &subjects, |site, one| measure(site, one, level))?;
+        bench
+            .interleave((NAME, case), 1, &subjects, |site, one| measure(site, one, &body, level))?;
     }
     Ok(())
 }
@@ -44,10 +47,9 @@ pub(crate) fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 2] {
 }
 
 /// Sends new clients, of whom one in four downloads a megabyte, and returns the memory then.
-fn measure(site: &Site, subject: &Subject, level: Level) -> Result<Values> {
+fn measure(site: &Site, subject: &Subject, body: &Body, level: Level) -> Result<Values> {
     let Subject { onion, tree, .. } = subject;
     let idle = tree.memory_bytes();
-    let body = site.web.body(level.pick(10_000, 1_000_000, 1_000_000))?;
     all_at_once(level.pick(2, 40, 40), 4, |at| match at % 4 {
         0 => body.fetch(site.client(at), onion, &fresh_user()).map(drop),
         _ => site.fetch_page(at, onion, &fresh_user()),

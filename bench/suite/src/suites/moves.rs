@@ -4,7 +4,6 @@
 use std::time::Instant;
 
 use anyhow::{Context as _, Result};
-use kit::cluster::taken;
 use kit::{Process, Signal, Value, wait_until};
 
 use crate::bench::{Bench, Level};
@@ -79,17 +78,29 @@ pub(crate) fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 4] {
 
 /// Returns a process's descriptors, once each has HSDirs and all of those have taken it.
 fn everywhere(process: &Process) -> Option<Vec<Value>> {
-    process.uploaded().filter(|all| all.iter().all(|one| one["hsdirs_ok"].as_u64() > Some(0)))
+    let is_taken = |one: &Value| {
+        one["hsdirs_ok"].as_u64() > Some(0) && one["hsdirs_ok"] == one["hsdirs_total"]
+    };
+    descriptors(process).filter(|all| !all.is_empty() && all.iter().all(is_taken))
+}
+
+fn descriptors(process: &Process) -> Option<Vec<Value>> {
+    ours::status(process).ok()?["services"][0]["descriptors"].as_array().cloned()
+}
+
+/// Returns how often an HSDir has taken one of a node's descriptors.
+fn taken(node: &Process) -> Option<u64> {
+    ours::status(node).ok()?["services"][0]["uploads"]["taken_total"].as_u64()
 }
 
 /// Has a standby take the place of an instance.
 fn swap(process: &Process) -> Result<Values> {
     // After the first two there is one a minute.
     let (before, begun) = wait_until("a standby may take its place", 90, || {
-        let before = process.try_status()?["services"][0]["descriptors"].as_array()?.clone();
+        let before = descriptors(process)?;
         let order = format!("hydra swap {}", ours::named_instance(process)?);
         let begun = Instant::now();
-        ours::ask(process, order).is_ok().then_some((before, begun))
+        process.place.run(order).result().is_ok().then_some((before, begun))
     })?;
     let is_new = |one: &Value| {
         let mut same = before.iter().filter(|old| old["period"] == one["period"]);

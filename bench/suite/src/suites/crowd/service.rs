@@ -165,7 +165,7 @@ impl<'a> CrowdService<'a> {
 
     /// Returns RustBalance's status; `None` for C tor, or if the process does not answer.
     pub(crate) fn status(&self) -> Option<Value> {
-        self.process.as_ref()?.try_status()
+        ours::status(self.process.as_ref()?).ok()
     }
 }
 

@@ -97,7 +97,7 @@ impl Subject {
     /// Returns `ready` of RustBalance's status, or C tor's `status/circuit-established`.
     fn is_ready(&self) -> Result<bool> {
         Ok(match &self.server {
-            Server::Ours(process) => process.try_status().unwrap_or_default()["ready"] == true,
+            Server::Ours(process) => ours::status(process)?["ready"] == true,
             Server::Tor(service) => {
                 let mut tor = self.machine.control(service)?;
                 tor.command("GETINFO status/circuit-established")?[0].ends_with("=1")

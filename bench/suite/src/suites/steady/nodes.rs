@@ -11,7 +11,7 @@ use super::case::{Case, Topology};
 use super::deployment::{Deployment, Machine};
 use super::plan::Plan;
 use super::schedule::Event;
-use crate::ours::{self, ask};
+use crate::ours;
 use crate::processes::{signal, wait, wait_for_end};
 
 /// The authorized client that [`Event::Remove`] removes.
@@ -47,7 +47,7 @@ impl<'a> Nodes<'a> {
             let mut config = ours::logging(common.clone(), logs, &format!("node-{number}.log"))?;
             if machines.len() > 1 {
                 let address = SocketAddr::from(([127, 0, 0, 1], CLUSTER_PORT + number as u16));
-                config = ours::node(config, number, address);
+                config = config.cluster(&format!("node-{number}"), address);
                 for other in machines.iter().filter(|other| !std::ptr::eq(*other, machine)) {
                     other.far.reach_in(&machine.far, address)?;
                 }
@@ -60,7 +60,7 @@ impl<'a> Nodes<'a> {
 
     /// Authorizes a client, and returns its private line.
     pub(crate) fn authorize(&self, name: &str) -> Result<String> {
-        ask(&self.processes[0], ["client", "add", name])
+        Ok(self.processes[0].place.run(["client", "add", name]).result()?.trim().to_owned())
     }
 
     /// Ends a node's process with a signal, and starts another one.
@@ -97,7 +97,10 @@ impl Deployment for Nodes<'_> {
             // A swap is refused until a standby has its points.
             Event::Swap => ours::retry(|| swap(process))?,
             Event::Remove => {
-                ask(process, ["client", "remove", REMOVED_CLIENT, "--keep-circuits"])?;
+                process
+                    .place
+                    .run(["client", "remove", REMOVED_CLIENT, "--keep-circuits"])
+                    .result()?;
             }
             Event::Stall => bail!("{} is an event of the network", event.name()),
         }
@@ -108,7 +111,7 @@ impl Deployment for Nodes<'_> {
 /// Has a new process take over, and returns the time until it was ready.
 pub(super) fn upgrade(process: &Process) -> Result<Duration> {
     let (old, begun) = (serving(process)?, Instant::now());
-    ask(process, "upgrade")?;
+    process.place.run("upgrade").result()?;
     let took = begun.elapsed();
     process.adopt(wait("a new process serves", || process.serving().filter(|new| *new != old))?);
     Ok(took)
@@ -126,17 +129,17 @@ pub(super) fn reload(process: &Process, config: &Config) -> Result<()> {
 
 /// Adds two instances, and removes them when they serve.
 fn change_turbo(process: &Process) -> Result<()> {
-    let instances = process.try_status().unwrap_or_default()["turbo_status"]["instances"].as_u64();
+    let instances = ours::status(process)?["turbo_status"]["instances"].as_u64();
     let more = instances.context("the status has no number of instances")? + 2;
-    ask(process, format!("turbo set {more}"))?;
+    process.place.run(format!("turbo set {more}")).result()?;
     // A leaving instance ends with its last client, and an idle stream stays.
-    ask(process, "turbo reset --no-wait").map(drop)
+    process.place.run("turbo reset --no-wait").result().map(drop)
 }
 
 /// Replaces a published instance with the standby.
 fn swap(process: &Process) -> Result<()> {
     let id = ours::named_instance(process).context("no instance is published")?;
-    ask(process, format!("hydra swap {id}")).map(drop)
+    process.place.run(format!("hydra swap {id}")).result().map(drop)
 }
 
 /// Returns the id of the process that serves, which after an upgrade is not the first one.
