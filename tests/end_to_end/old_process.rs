@@ -43,7 +43,9 @@ fn connect(address: SocketAddr) -> TcpStream {
 
 #[track_caller]
 fn wait_for_end(service: &Process, old: u32, moving: &JoinHandle<()>) {
-    service.wait_until("the old process ends", 90, || has_ended(old) && moving.is_finished());
+    // The stream's end may arrive after the last process has gone.
+    let is_over = || (has_ended(old) && moving.is_finished()).then_some(());
+    service.expect(kit::wait_until("the old process ends", 90, is_over));
 }
 
 /// The cut of the idle streams shows that `drain_s` has passed.

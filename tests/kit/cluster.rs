@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::ops::{Deref, DerefMut};
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 
 use crate::{Client, Config, Found, Json as _, Lab, Place, Process, Value, or_panic, wait_until};
 
@@ -151,7 +151,8 @@ impl DerefMut for Cluster {
 /// Returns the value, or panics with the error and with all that the nodes say.
 #[track_caller]
 pub fn expect<T>(nodes: &[Process], result: Result<T>) -> T {
-    or_panic(result.with_context(|| String::from_iter(nodes.iter().map(Process::report))))
+    let reports = || String::from_iter(nodes.iter().map(Process::report));
+    or_panic(result.map_err(|error| format!("{error:#}\n{}", reports())))
 }
 
 /// Waits for a condition.

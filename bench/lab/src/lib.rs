@@ -185,14 +185,9 @@ impl Lab {
         let record = network::bring_up(&dir, &exit_handler, &options, namespaces)?;
         let text = serde_json::to_vec_pretty(&record)?;
         std::fs::write(dir.join(RECORD), text).context("cannot write the lab's record")?;
-        Ok(Lab {
-            dir,
-            record,
-            exit_handler,
-            counter: AtomicU32::new(0),
-            quiet: options.quiet,
-            far: None,
-        })
+        let mut lab = Lab::of(dir, record, exit_handler);
+        lab.quiet = options.quiet;
+        Ok(lab)
     }
 
     /// Use a lab that another process holds. Processes started through this handle end with the
@@ -213,18 +208,16 @@ impl Lab {
         Lab::below(&self.dir, self.record.clone())
     }
 
+    /// A handle that shows no progress.
+    fn of(dir: PathBuf, record: Record, exit_handler: ExitHandler) -> Lab {
+        Lab { dir, record, exit_handler, counter: AtomicU32::new(0), quiet: true, far: None }
+    }
+
     /// A handle with a directory of its own below `dir`, and an exit handler of its own.
     fn below(dir: &Path, record: Record) -> Result<Lab> {
         let own = tempfile::Builder::new().prefix("user-").tempdir_in(dir)?.keep();
         let exit_handler = ExitHandler::start(&own)?;
-        Ok(Lab {
-            dir: own,
-            record,
-            exit_handler,
-            counter: AtomicU32::new(0),
-            quiet: true,
-            far: None,
-        })
+        Ok(Lab::of(own, record, exit_handler))
     }
 
     /// Use a lab that another process holds; what is started through this handle ends with the lab.
@@ -234,7 +227,7 @@ impl Lab {
     pub fn join(dir: &Path) -> Result<Lab> {
         let (dir, record) = read_record(dir)?;
         let exit_handler = ExitHandler::of_another(&dir);
-        Ok(Lab { dir, record, exit_handler, counter: AtomicU32::new(0), quiet: true, far: None })
+        Ok(Lab::of(dir, record, exit_handler))
     }
 
     /// The lab that the caller's environment names in `RUSTBALANCE_LAB_DIR`, or a new one.
@@ -320,7 +313,7 @@ impl Lab {
         namespaces.context("the lab has no namespaces")?.add_service_address()
     }
 
-    /// Have the exit handler end a process of the caller's when this handle ends, if it still runs then.
+    /// Have a process of the caller's ended when this handle ends, if it still runs then.
     ///
     /// # Errors
     /// When the list cannot be written.

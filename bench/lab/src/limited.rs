@@ -9,7 +9,6 @@
 
 use std::path::Path;
 use std::process::Command;
-use std::sync::atomic::AtomicU32;
 
 use anyhow::{Context as _, Result};
 
@@ -61,8 +60,7 @@ impl LimitedNetwork {
             voting_seconds: HOURLY_SECONDS,
             holder: std::process::id(),
         };
-        let lab =
-            Lab { dir, record, exit_handler, counter: AtomicU32::new(0), quiet: true, far: None };
+        let lab = Lab::of(dir, record, exit_handler);
         Ok(LimitedNetwork { lab })
     }
 

@@ -4,7 +4,6 @@
 //! network.
 
 use std::path::Path;
-use std::sync::atomic::AtomicU32;
 
 use anyhow::Result;
 
@@ -54,8 +53,7 @@ impl Rough {
             voting_seconds: VOTING_SECONDS,
             holder: std::process::id(),
         };
-        let lab =
-            Lab { dir, record, exit_handler, counter: AtomicU32::new(0), quiet: true, far: None };
+        let lab = Lab::of(dir, record, exit_handler);
         Ok(Rough { lab, relays, router, machine_mtu: options.machine_mtu })
     }
 }
