@@ -115,7 +115,9 @@ fn what_is_ambiguous_or_no_identity_key_is_named_and_gives_no_address() {
     let mut clamped = SEED;
     (clamped[0], clamped[31]) = (0x98, 0x41);
     let utf16 = format!("\u{feff}{}", hex(&SEED));
-    let refusals: [(Vec<u8>, &str); 18] = [
+    let refusals: [(Vec<u8>, &str); 20] = [
+        (public.into(), "but also a public key"),
+        (secret[..32].into(), "may be a seed, but also"),
         (STANDARD.encode([[0xff; 32], SEED].concat()).into(), "with ED25519-V3: before it"),
         (hex(&public).into(), "but also a public key"),
         (STANDARD.encode(public).into(), "but also a public key"),
@@ -213,4 +215,36 @@ fn a_directory_is_imported_if_it_holds_one_key() {
     import(&place, "onionbalance").fails(1, &["not of the address in its name"]);
     place.set_mode("arti/keystore", 0o777);
     import(&place, "arti").fails(1, &["other users can write"]);
+}
+
+#[test]
+fn a_key_must_have_the_address_that_is_stated_or_lies_beside_it() {
+    let place = Place::new();
+    let onion = format!("{ADDRESS}.onion");
+    let public = expanded(&SEED).public().to_bytes();
+    let public_file = [b"== ed25519v1-public: type0 ==\0\0\0".as_slice(), &public].concat();
+    let mut damaged = tor_file(&SEED);
+    damaged[40] ^= 1;
+    place.write_private("one/hostname", format!("{onion}\n"));
+    place.write_private("two/hs_ed25519_public_key", public_file);
+    let named = format!("{ADDRESS}.key");
+    for source in ["one/hs_ed25519_secret_key", "two/hs_ed25519_secret_key", &named] {
+        place.write_private(source, &damaged);
+        import(&place, source).fails(1, &["not of the address in"]);
+        place.rustbalance(["key", "show", source]).fails(1, &["not of the address in"]);
+    }
+    import(&place, "two").fails(1, &["hs_ed25519_public_key"]);
+
+    let stated = |source: &str, address: &str| {
+        place.rustbalance(["key", "import", source, "stated.key", "--address", address])
+    };
+    stated(&named, &onion).fails(1, &["--address"]);
+    let mut seed = SEED;
+    (seed[0], seed[31]) = (0x98, 0x41);
+    place.write_private("seed", seed);
+    place.write_private("expanded", tor_file(&seed));
+    let address = import(&place, "expanded").ok();
+    import(&place, "seed").fails(1, &[address.trim(), "--address"]);
+    stated("seed", &onion).fails(1, &["may be a seed"]);
+    assert_eq!(stated("seed", address.trim()).ok(), address);
 }

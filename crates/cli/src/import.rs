@@ -210,7 +210,7 @@ fn convert_first_rustbalance(path: &Path) -> Imported {
              service will have the key's"
         ));
     }
-    let text = old_config.to_toml(converted_key.as_deref());
+    let text = old_config.to_toml(converted_key.as_deref().zip(address));
     // Tolerate missing backends: if the old target cannot be converted, a comment in the output
     // asks for the server's address.
     check_result(&text, &old_config.file, |problem| problem.key.ends_with(".backends"))?;

@@ -7,6 +7,7 @@
 pub(crate) mod argument;
 mod csr;
 mod files;
+mod known_address;
 mod search;
 pub(crate) mod service_directory;
 
@@ -19,7 +20,7 @@ use std::time::{Duration, SystemTime};
 use clap::{Args, Subcommand, ValueEnum, value_parser};
 use rustbalance_types::bounded_file::read_text;
 use rustbalance_types::clock::{self, rfc3339, unix_seconds};
-use rustbalance_types::{secret, trusted_group};
+use rustbalance_types::{secret, shell, trusted_group};
 use rustbalance_vault::authorized_clients::AuthorizedClients;
 use rustbalance_vault::certificate_request::CaNonce;
 use rustbalance_vault::config::Unlock;
@@ -32,6 +33,7 @@ use rustbalance_vault::{
 };
 use zeroize::Zeroizing;
 
+use self::known_address::KnownAddresses;
 use self::search::TOR_KEY_FILE;
 use self::service_directory::ServiceDirectory;
 use crate::args::EXIT_FAILED;
@@ -107,6 +109,9 @@ pub(crate) enum KeySubcommand {
         source: PathBuf,
         /// The file to make, in tor's form
         file: PathBuf,
+        /// The onion address that the key must have
+        #[arg(long, value_name = "ONION")]
+        address: Option<OnionAddress>,
         /// The program that has used the key; warns if its descriptors leak the key
         #[arg(long, value_name = "PROGRAM")]
         published_by: Option<PublishedBy>,
@@ -226,8 +231,8 @@ fn execute(
     }
     match command {
         KeySubcommand::New { file } => create_key(file, out),
-        KeySubcommand::Import { source, file, published_by } => {
-            let format = import(source, file, out, err)?;
+        KeySubcommand::Import { source, file, address, published_by } => {
+            let format = import(source, file, *address, out, err)?;
             warn_of_leak(*published_by, format, err)
         }
         KeySubcommand::Seal { source, file, recipient } => {
@@ -320,16 +325,19 @@ fn create_key(file: &Path, out: &mut impl Write) -> anyhow::Result<()> {
 fn import(
     source: &Path,
     file: &Path,
+    address: Option<OnionAddress>,
     out: &mut impl Write,
     err: &mut impl Write,
 ) -> anyhow::Result<Option<KeyFormat>> {
     if !source.is_dir() {
-        let (key, format) = read_key(source)?;
+        let (key, format) = read_key(source, address)?;
         files::create(file, &key.to_tor_file_bytes())?;
         print_address(out, &key)?;
         return Ok(format);
     }
     let directory = ServiceDirectory::find(source)?;
+    let stated = address.map(KnownAddresses::stated).unwrap_or_default();
+    stated.check(source, directory.key.onion_address())?;
     directory.write(file)?;
     print_address(out, &directory.key)?;
     if !directory.clients.is_empty() {
@@ -346,8 +354,12 @@ fn import(
 }
 
 /// Reads a key in any format from a file, or from standard input if `source` is `-`. Also returns
-/// the format, as [`import::parse`] does.
-pub(crate) fn read_key(source: &Path) -> anyhow::Result<(MasterKey, Option<KeyFormat>)> {
+/// the format, as [`import::parse`] does. The key must have `address`, or else the address that
+/// is known beside the file.
+pub(crate) fn read_key(
+    source: &Path,
+    address: Option<OnionAddress>,
+) -> anyhow::Result<(MasterKey, Option<KeyFormat>)> {
     anyhow::ensure!(
         !import::is_blinded_arti_key(source),
         "key {}: this is the blinded key of one time period; give {ARTI_KEY_FILE} beside it",
@@ -377,7 +389,15 @@ pub(crate) fn read_key(source: &Path) -> anyhow::Result<(MasterKey, Option<KeyFo
         bytes.len() <= KEY_FILE_BYTES_MAX,
         "standard input has more than {KEY_FILE_BYTES_MAX} bytes; give one key"
     );
-    import::parse(&bytes).with_context(|| format!("key {}", source.display()))
+    let known = match address {
+        Some(address) => KnownAddresses::stated(address),
+        None if is_stdin => KnownAddresses::default(),
+        None => KnownAddresses::beside(source),
+    };
+    let (key, format) = import::parse(&bytes, known.first())
+        .with_context(|| format!("key {}", source.display()))?;
+    known.check(source, key.onion_address())?;
+    Ok((key, format))
 }
 
 /// Runs `key derive`: writes the credentials for `window` to `file`. Seals them if `recipients`
@@ -415,7 +435,9 @@ fn new_passphrase(recipients: &[String], fd: Option<RawFd>) -> anyhow::Result<Op
 fn seal(source: &Path, file: &Path, to: &SealTo) -> anyhow::Result<Zeroizing<Vec<u8>>> {
     let (bytes, protection) = files::read(source, CREDENTIALS_FILE_BYTES_MAX, Into::into)?;
     // Parse the contents first, so that an unusable file is refused before it is sealed.
-    create_sealed(file, &bytes, to, address_of(source, &bytes, protection)?)?;
+    let address = address_of(source, &bytes, protection)?;
+    KnownAddresses::of(source).check(source, address)?;
+    create_sealed(file, &bytes, to, address)?;
     Ok(bytes)
 }
 
@@ -462,7 +484,7 @@ fn verify_sealed_file(
             }
         }
         None => {
-            let command = format!("`rustbalance key show --identity FILE {}`", file.display());
+            let command = format!("`rustbalance key show --identity FILE {}`", shell::path(file));
             // The file is sealed, whether or not the note can be printed.
             let _ =
                 writeln!(err, "note: keep the plain key until {command} has opened the sealed one");
@@ -520,6 +542,7 @@ fn show(
         return Ok(None);
     }
     let (key, format) = MasterKey::parse(file, &bytes, protection)?;
+    KnownAddresses::of(file).check(file, key.onion_address())?;
     print_address(out, &key)?;
     writeln!(out, "format: {format}").context("cannot print the format")?;
     print_protection(out, key.file_protection())?;

@@ -145,7 +145,7 @@ fn table(services: &[ListedService]) -> String {
 }
 
 fn add(socket: &Path, args: &AddServiceArgs) -> Result<()> {
-    let key = args.key.as_deref().map(key::read_key).transpose()?;
+    let key = args.key.as_deref().map(|file| key::read_key(file, None)).transpose()?;
     let key = key.map(|(key, _)| control_port::print(&key));
     let request = AddRequest { service: service_table(args), key, clients: args.client.clone() };
     let added = client::add_service(socket, request)?;

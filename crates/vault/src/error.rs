@@ -10,6 +10,7 @@ mod advice;
 use std::path::{Path, PathBuf};
 
 use rustbalance_types::permissions::describe;
+use rustbalance_types::shell;
 
 use self::advice::advice;
 
@@ -300,11 +301,11 @@ impl KeyError {
 /// Returns the shell command that makes a new key at `path`, and its directory if necessary.
 /// `nearest` is the deepest existing directory above `path`.
 fn new_key_command(path: &Path, nearest: &Path) -> String {
-    let new = format!("rustbalance key new {}", path.display());
+    let new = format!("rustbalance key new {}", shell::path(path));
     let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     match absolute.parent() {
         Some(parent) if parent != nearest => {
-            format!("install -d -m 700 {} && {new}", parent.display())
+            format!("install -d -m 700 {} && {new}", shell::path(parent))
         }
         _ => new,
     }

@@ -43,7 +43,8 @@ fn master_key(data: &[u8]) -> bool {
         assert!(crate::control_port::has_key(data));
         files.push(key.to_tor_file_bytes());
     }
-    files.extend(accepted(crate::import::parse(data)).map(|(key, _)| key.to_tor_file_bytes()));
+    files
+        .extend(accepted(crate::import::parse(data, None)).map(|(key, _)| key.to_tor_file_bytes()));
     assert!(format::sealed_version(data).is_none() || format::is_sealed(data));
     for file in &files {
         let key = MasterKey::from_tor_file_bytes(file).expect("an imported key can be loaded");

@@ -10,8 +10,8 @@
 //! | hex or base64 of any of these | its alphabet |
 //!
 //! Any 32 bytes are a seed, so a public key that is mistaken for one would give a wrong address.
-//! Text of 32 bytes is therefore refused if the bytes could be a public key or a clamped scalar.
-//! That also hits one seed in eleven, which has to be given as raw bytes.
+//! So 32 bytes are refused if they could be a public key or a scalar. That also hits one
+//! seed in seven, whose address has to be known.
 
 mod arti;
 mod encoding;
@@ -46,10 +46,15 @@ pub enum ImportError {
     DecodedLength(usize),
     /// The bytes could be a seed, or something else.
     #[error(
-        "these 32 bytes may be a seed, but also {0}, and would then give a wrong address; if you \
-         know that they are a seed, decode them with `xxd -r -p` or `base64 -d`, and import that"
+        "these 32 bytes may be a seed, but also {other}; as a seed they give {address}; only if \
+         that is the service's address, state it with the option --address of key import"
     )]
-    Ambiguous(&'static str),
+    Ambiguous {
+        /// The other kind of key that the bytes may be.
+        other: &'static str,
+        /// The address that they give as a seed.
+        address: OnionAddress,
+    },
     /// 64 bytes whose scalar is neither clamped nor reduced. Only the control port takes those.
     #[error(
         "these 64 bytes have no valid Ed25519 scalar; copy the key again; if a program gives it to \
@@ -71,23 +76,37 @@ pub enum ImportError {
 }
 
 /// Parses a master key in any form. Also returns the format if the key is tor's file or PEM, even
-/// one that is wrapped in hex or base64.
+/// one that is wrapped in hex or base64. Ambiguous bytes count as a seed only if that gives the
+/// `expected` address. The caller compares the address of any other key.
 ///
 /// # Errors
 /// [`ImportError`].
-pub fn parse(bytes: &[u8]) -> Result<(MasterKey, Option<KeyFormat>), ImportError> {
+pub fn parse(
+    bytes: &[u8],
+    expected: Option<OnionAddress>,
+) -> Result<(MasterKey, Option<KeyFormat>), ImportError> {
     stack::wiped(|| {
         // 32 characters are too few to encode a key, so they are judged as a seed.
         let decoded = encoding::decode(bytes).filter(|_| bytes.len() != 32);
-        let Some(decoded) = decoded else { return parse_decoded(bytes) };
-        if let Ok(seed) = <&[u8; 32]>::try_from(&decoded[..]) {
-            check_unambiguous(seed)?;
-        }
-        parse_decoded(&decoded).map_err(|error| match error {
-            ImportError::Unknown(length) => ImportError::DecodedLength(length),
+        let bytes = decoded.as_ref().map_or(bytes, |decoded| decoded.as_slice());
+        let (key, format) = parse_decoded(bytes).map_err(|error| match error {
+            ImportError::Unknown(length) if decoded.is_some() => ImportError::DecodedLength(length),
             other => other,
-        })
+        })?;
+        let address = key.onion_address();
+        match <&[u8; 32]>::try_from(bytes).ok().and_then(other_meaning) {
+            Some(other) if expected != Some(address) => {
+                Err(ImportError::Ambiguous { other, address })
+            }
+            _ => Ok((key, format)),
+        }
     })
+}
+
+/// Returns the address in the contents of tor's `hs_ed25519_public_key`.
+pub fn address_in_public_file(bytes: &[u8]) -> Option<OnionAddress> {
+    let address = OnionAddress::from_public_key(*bytes.last_chunk::<32>()?);
+    (address.to_tor_public_file_bytes() == bytes).then_some(address)
 }
 
 /// Whether a word of a command line may be a key, and so must not be printed. That includes a key
@@ -152,14 +171,14 @@ fn parse_halves(bytes: &[u8; 64]) -> Result<Secret, ImportError> {
     Ok(expanded)
 }
 
-/// Refuses 32 bytes that may be another kind of key than a seed.
-fn check_unambiguous(bytes: &[u8; 32]) -> Result<(), ImportError> {
+/// Names the other kind of key that 32 bytes may be, if not a seed.
+fn other_meaning(bytes: &[u8; 32]) -> Option<&'static str> {
     if CompressedEdwardsY(*bytes).decompress().is_some_and(|point| point.is_torsion_free()) {
-        Err(ImportError::Ambiguous("a public key"))
-    } else if format::is_clamped(bytes) {
-        Err(ImportError::Ambiguous("half of an expanded key, or a client's key"))
+        Some("a public key")
     } else {
-        Ok(())
+        // tor stores a scalar clamped. arti stores it reduced, which is below 2^252.
+        let is_scalar = format::is_clamped(bytes) || bytes[31] < 0x10;
+        is_scalar.then_some("half of an expanded key, or a client's key")
     }
 }
 

@@ -23,6 +23,7 @@ use rustbalance_onion::config::RemoteConfig;
 use rustbalance_onion::limits::INTRO_POINTS_PER_INSTANCE_DEFAULT;
 use rustbalance_proxy::config::BackendAddress;
 use rustbalance_types::shell;
+use rustbalance_vault::OnionAddress;
 use toml::{Table, Value};
 
 use super::escape::printable_path;
@@ -139,24 +140,28 @@ impl FirstRustBalance {
     }
 
     /// Returns the closest RustBalance configuration as TOML. If the old key file is not in tor's
-    /// format, pass the path for its converted copy as `converted_key`. The output then refers to
-    /// that path, and shows the `rustbalance key import` command that creates the copy.
-    pub(crate) fn to_toml(&self, converted_key: Option<&Path>) -> String {
+    /// format, pass the path and the address of its converted copy as `converted_key`. The output
+    /// then refers to that path, and shows the `rustbalance key import` command for the copy.
+    pub(crate) fn to_toml(&self, converted_key: Option<(&Path, OnionAddress)>) -> String {
         let mut out = HEAD.to_owned();
         self.write(converted_key, &mut out).expect("writing to a String cannot fail");
         out
     }
 
     /// Writes the tables that follow [`HEAD`].
-    fn write(&self, converted_key: Option<&Path>, out: &mut String) -> std::fmt::Result {
+    fn write(
+        &self,
+        converted_key: Option<(&Path, OnionAddress)>,
+        out: &mut String,
+    ) -> std::fmt::Result {
         writeln!(out, "\n[[service]]\nname = \"main\"")?;
         match converted_key {
             None => writeln!(out, "key = {}", quoted_path(&self.key))?,
-            Some(converted_key) => {
+            Some((converted_key, address)) => {
                 writeln!(out, "# It was a bare seed of 32 bytes. Bring it into tor's form once:")?;
                 let [from, to] =
                     [&self.key, converted_key].map(|path| shell::word(printable_path(path)));
-                writeln!(out, "#   rustbalance key import {from} {to}")?;
+                writeln!(out, "#   rustbalance key import {from} {to} --address {address}")?;
                 writeln!(out, "key = {}", quoted_path(converted_key))?;
             }
         }

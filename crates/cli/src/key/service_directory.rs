@@ -18,9 +18,8 @@ use rustbalance_vault::{KeyError, KeyFormat, MasterKey, OnionAddress, file, impo
 use zeroize::Zeroizing;
 
 use super::files::has_contents;
-use super::search::{
-    PERMISSION_ADVICE, TOR_KEY_FILE, address_in_name, check_unwritable, find_key, tors_key,
-};
+use super::known_address::KnownAddresses;
+use super::search::{PERMISSION_ADVICE, TOR_KEY_FILE, check_unwritable, find_key, tors_key};
 use crate::errors::Context as _;
 use crate::importers::escape::printable_path;
 use crate::importers::{AUTHORIZED_CLIENTS, client_files};
@@ -28,7 +27,7 @@ use crate::limits::KEY_FILE_BYTES_MAX;
 use crate::service_user::ServiceUser;
 
 /// The file in a `HiddenServiceDir` that has the onion address.
-const HOSTNAME_FILE: &str = "hostname";
+pub(super) const HOSTNAME_FILE: &str = "hostname";
 
 /// The contents of a `HiddenServiceDir` that are copied.
 pub(crate) struct ServiceDirectory {
@@ -185,7 +184,7 @@ fn check_copied_clients(
 }
 
 /// Reads the master key. Fails if a user other than the directory's owner has access to the key.
-/// Also fails if a `hostname` file, or the key file's name, has an address that is not the key's.
+/// Also fails if the key file's name, or a file of tor beside it, has another address.
 fn read_master_key(
     directory: &Path,
     path: &Path,
@@ -202,19 +201,15 @@ fn read_master_key(
         "key {shown_key}: other users have access to it; run `chmod 600 {}`",
         shell::path(path)
     );
+    let known = KnownAddresses::of(path);
     let parsed = if path.ends_with(TOR_KEY_FILE) {
         // tor reads no other form from this file, so any other is not the key that it has served.
         let key = MasterKey::from_tor_file_bytes(&bytes);
         key.map(|key| (key, Some(KeyFormat::Tor))).map_err(Into::into)
     } else {
-        import::parse(&bytes)
+        import::parse(&bytes, known.first())
     };
     let (key, format) = parsed.with_context(|| format!("key {shown_key}"))?;
-    ensure!(
-        address_in_name(path).is_none_or(|named| named == key.onion_address()),
-        "key {shown_key}: it is the key of {}, and not of the address in its name",
-        key.onion_address()
-    );
     let hostname = directory.join(HOSTNAME_FILE);
     if hostname.exists() {
         let address = key.onion_address().to_string();
@@ -225,11 +220,12 @@ fn read_master_key(
             printable_path(&hostname)
         );
     }
+    known.check(path, key.onion_address())?;
     Ok((key, format))
 }
 
 /// Returns the contents and the metadata of a small regular file.
-fn read_small_file(path: &Path) -> anyhow::Result<(Zeroizing<Vec<u8>>, Metadata)> {
+pub(super) fn read_small_file(path: &Path) -> anyhow::Result<(Zeroizing<Vec<u8>>, Metadata)> {
     let failed = |error: std::io::Error| {
         let is_denied = error.kind() == std::io::ErrorKind::PermissionDenied;
         let fix = if is_denied { PERMISSION_ADVICE } else { "correct that, or move it away" };

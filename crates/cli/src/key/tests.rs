@@ -59,8 +59,12 @@ fn a_pem_key_is_imported_into_tors_form() {
     std::fs::write(&source, pem).expect("the PEM file is written");
     std::fs::set_permissions(&source, Permissions::from_mode(0o600)).expect("chmod");
     let file = directory.path().join("master.key");
-    let import =
-        KeySubcommand::Import { source: source.clone(), file: file.clone(), published_by: None };
+    let import = KeySubcommand::Import {
+        source: source.clone(),
+        file: file.clone(),
+        address: None,
+        published_by: None,
+    };
     let address = run(&import).expect("the import works");
     assert_eq!(std::fs::read(&file).expect("the key").len(), 96);
     assert_eq!(std::fs::metadata(&file).expect("the key").permissions().mode() & 0o777, 0o600);
@@ -78,8 +82,12 @@ fn a_bare_seed_is_imported_and_never_served() {
     let directory = directory();
     let source = directory.path().join("master.key");
     let file = directory.path().join("imported.key");
-    let import =
-        KeySubcommand::Import { source: source.clone(), file: file.clone(), published_by: None };
+    let import = KeySubcommand::Import {
+        source: source.clone(),
+        file: file.clone(),
+        address: None,
+        published_by: None,
+    };
     let write = |bytes: &[u8]| {
         std::fs::write(&source, bytes).expect("written");
         std::fs::set_permissions(&source, Permissions::from_mode(0o600)).expect("chmod");
@@ -134,7 +142,8 @@ fn a_key_that_gobalance_gave_away_is_told_of_and_no_other() {
     assert!(err.starts_with("warning: ") && err.contains("move to its address"), "{err}");
     let copy = directory.path().join("copy.key");
     let published_by = Some(PublishedBy::Gobalance);
-    let import = KeySubcommand::Import { source: file.clone(), file: copy, published_by };
+    let import =
+        KeySubcommand::Import { source: file.clone(), file: copy, address: None, published_by };
     let (out, err) = run_both(&import).expect("imported");
     assert!(out.lines().count() == 1 && err.contains("can compute the key"), "{out}{err}");
 }

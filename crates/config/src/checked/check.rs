@@ -161,8 +161,8 @@ fn refuse_cluster_keys(raw: &RawConfig, checker: &mut Checker<'_>) {
     let keys = raw.services.iter().filter_map(|service| service.key.as_ref());
     for entry in keys.filter(|entry| entry.value == KEY_FROM_CLUSTER) {
         let reason = "the key is to come from a cluster, and [cluster] is not enabled";
-        let fix = "write [cluster] enabled = true; or, if the node has received the key already, \
-                   name its file in state_dir as `key` (NAME.key) or `credentials` (NAME.periods)";
+        let fix = "write `enabled = true` in [cluster]; or, if the node has received the key \
+                   already, remove this line, and the service reads that key from state_dir";
         checker.problems.push(entry.problem(reason, fix));
     }
 }

@@ -6,7 +6,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use fs_mistrust::Error::{BadOwner, BadPermission};
-use rustbalance_types::{mounts, trusted_group};
+use rustbalance_types::{mounts, shell, trusted_group};
 
 use crate::file_protection::DOCKER_SECRETS;
 
@@ -31,7 +31,7 @@ pub(super) fn advice(refusal: &fs_mistrust::Error, uid: u32) -> String {
         ),
         BadPermission(at, ..) => format!(
             "others may replace the key there; run `chmod go-w {}`{}",
-            at.display(),
+            shell::path(at),
             trusted_group::advice(at)
         ),
         // If root runs the command, the service usually runs as another user. Do not advise a
@@ -49,7 +49,7 @@ pub(super) fn advice(refusal: &fs_mistrust::Error, uid: u32) -> String {
             "{path} belongs to user {owner}, who is neither us (user {uid}) nor root and may \
              change the key; run `chown {uid} {path}` as root, or run this as user {owner}{}",
             trusted_group::advice(at),
-            path = at.display()
+            path = shell::path(at)
         ),
         _ => "put the key where only this user and root may write".to_owned(),
     }
@@ -57,14 +57,14 @@ pub(super) fn advice(refusal: &fs_mistrust::Error, uid: u32) -> String {
 
 /// Returns how to make `file` readable for the user `uid` alone.
 fn advice_for_file(file: &Path, uid: u32) -> String {
-    let path = file.display();
+    let path = shell::path(file);
     if let Ok(name) = file.strip_prefix(DOCKER_SECRETS)
         && is_mounted(file)
     {
         format!(
             "with Podman, write `--secret {},uid={uid},mode=0400`; otherwise give the host's file \
              the owner {uid} and the mode 0600",
-            name.display()
+            shell::word(name)
         )
     } else if is_mounted(file) {
         format!(

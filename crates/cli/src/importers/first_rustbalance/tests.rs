@@ -110,10 +110,14 @@ fn no_key_is_dropped_in_silence() {
 #[test]
 fn a_seed_is_imported_first() {
     let found = read(FILE).expect("it is right");
-    let printed = found.to_toml(Some(Path::new("/etc/rustbalance/hs_ed25519_secret_key")));
-    let command = "#   rustbalance key import /etc/rustbalance/master.key \
-                 /etc/rustbalance/hs_ed25519_secret_key\n";
-    assert!(printed.contains(command), "{printed}");
+    let address = rustbalance_vault::MasterKey::generate().onion_address();
+    let copy = Path::new("/etc/rustbalance/hs_ed25519_secret_key");
+    let printed = found.to_toml(Some((copy, address)));
+    let command = format!(
+        "#   rustbalance key import /etc/rustbalance/master.key \
+         /etc/rustbalance/hs_ed25519_secret_key --address {address}\n"
+    );
+    assert!(printed.contains(&command), "{printed}");
     assert!(printed.contains("key = \"/etc/rustbalance/hs_ed25519_secret_key\""), "{printed}");
 }
 
