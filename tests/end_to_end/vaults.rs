@@ -172,7 +172,7 @@ fn a_running_cluster_is_sealed_node_by_node() {
     let secret = nodes.operator.bytes("main.key").split_off(32);
 
     // A node that returns on the same day has the newest credentials already.
-    assert_eq!(nodes[1].ask("cluster leave"), "this node has left its cluster");
+    told(nodes[1].run("cluster leave"), 0, &["this node has left its cluster", "NOT SEALED"]);
     nodes[1].expect(nodes[0].try_admit(&nodes[1], "--grant credentials"));
 
     told(vault(&nodes[0], PASSPHRASE, "seal"), 0, &["node-b", "node-c"]);

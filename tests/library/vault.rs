@@ -62,7 +62,7 @@ fn a_sealed_key_is_unlocked_locked_and_wiped_and_a_plain_key_is_left_alone() {
     for all in [false, true] {
         assert_eq!(running.unlock_keys(Some(&right)).expect("the key is locked"), ["sealed"]);
         assert_eq!(states(&running), [Open, Open]);
-        assert_eq!(running.lock_keys(all).expect("a key is sealed"), ["sealed"]);
+        assert_refused(running.lock_keys(all), "plain.key is NOT SEALED");
         assert_eq!(states(&running), [Locked, Open]);
         assert!(place.has("sealed.key"), "a lock deletes no key");
     }
@@ -70,10 +70,8 @@ fn a_sealed_key_is_unlocked_locked_and_wiped_and_a_plain_key_is_left_alone() {
     running.unlock_keys(Some(&right)).expect("the key is locked");
     assert_refused(running.unlock_keys(None), "nothing is locked");
 
-    let deleted = running.wipe_keys().expect("a key is sealed");
-    assert!(deleted.contains(&place.path("sealed.key")), "{deleted:?}");
-    assert!(deleted.iter().all(|path| !path.exists()), "{deleted:?}");
-    assert!(place.has("plain.key"));
+    assert_refused(running.wipe_keys(), "plain.key is NOT SEALED");
+    assert!(place.has("plain.key") && !place.has("sealed.key"));
     assert_eq!(states(&running), [Locked, Open]);
 }
 

@@ -66,9 +66,7 @@ pub(crate) fn run(args: &ClusterArgs) -> ExitCode {
         ClusterSubcommand::OkToStop { target } => {
             send(target, &ClusterCommand::OkToStop, "this node may stop now\n")
         }
-        ClusterSubcommand::Leave { target } => {
-            send(target, &ClusterCommand::Leave, "this node has left its cluster\n")
-        }
+        ClusterSubcommand::Leave { target } => run_leave(target),
         ClusterSubcommand::Evict { node, target } => {
             let confirmation = format!("{node} is out of the cluster\n");
             send(target, &ClusterCommand::Evict { node: node.clone() }, &confirmation)
@@ -93,7 +91,7 @@ fn run_init(args: &InitArgs, target: &Target) -> ExitCode {
     let confirmation = "this node is the first of its cluster; `rustbalance cluster ticket` lets \
         another node join\n";
     if args.node.listen.is_none() {
-        return send(target, &ClusterCommand::Init, confirmation);
+        return enter(target, &ClusterCommand::Init, confirmation);
     }
     finish(setup::init(args, target, confirmation))
 }
@@ -102,10 +100,33 @@ fn run_init(args: &InitArgs, target: &Target) -> ExitCode {
 fn run_join(ticket: &str, args: &JoinArgs, target: &Target) -> ExitCode {
     if args.node.listen.is_none() {
         let join = ClusterCommand::Join { ticket: SecretText::new(ticket.to_owned()) };
-        return send(target, &join, "this node is in the cluster\n");
+        return enter(target, &join, "this node is in the cluster\n");
     }
     let status = setup::join(ticket, args, target);
     finish(status.map(|status| print_stdout(&format_nodes(&status))))
+}
+
+/// Sends a command that makes the running process a member. Warns if a reboot would end that.
+fn enter(target: &Target, command: &ClusterCommand, confirmation: &str) -> ExitCode {
+    let code = send(target, command, confirmation);
+    if code == ExitCode::SUCCESS {
+        setup::warn_of_disabled_unit(target);
+    }
+    code
+}
+
+/// Runs `cluster leave`.
+fn run_leave(target: &Target) -> ExitCode {
+    let code = send(target, &ClusterCommand::Leave, "this node has left its cluster\n");
+    if code != ExitCode::SUCCESS {
+        return code;
+    }
+    print_stdout(
+        "It keeps its key files, and publishes nothing, also after a restart. To rejoin, give \
+         `rustbalance cluster join` a new ticket. If no other node is left, `rustbalance cluster \
+         init` serves the address from here; locked keys then need `rustbalance vault unlock`.\n",
+    );
+    finish(setup::disable_unit(target))
 }
 
 /// Whether the running process is in a cluster in which `node` is neither a node's name nor its

@@ -31,7 +31,7 @@ use crate::passphrase;
         rustbalance vault lock          wipe the keys from memory, and keep serving\n  \
         rustbalance vault unlock        asks for the passphrase\n  \
         rustbalance vault wipe --yes    remove the sealed files as well\n\n\
-        Only keys and credentials that are sealed can be locked. While they are locked, the \
+        A lock or a wipe names each plain key, leaves it alone, and exits with 1. A locked \
         service keeps serving clients and publishing the descriptors of current time periods. A \
         new time period, which begins once a day, waits until the keys are open.")]
 pub(crate) struct VaultArgs {

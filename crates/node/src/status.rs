@@ -299,6 +299,9 @@ fn service_status(
     status.uploads = counts.uploads();
     status.next_publication_at = publisher.republish_at.map(wall_clock_time);
     status.vault = vault_status(&keys, &publisher.keys, components.cluster.key_advice(shared));
+    if status.vault.reason.is_none() {
+        status.vault.reason = components.vault.mixed_keys_warning(shared);
+    }
     status.hydra = components.hydra.status(shared);
     status.pow = shared.service.pow.as_ref().map(|pow| counts.pow(pow.status()));
     status.roulette = components.cluster.roulette();

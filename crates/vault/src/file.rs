@@ -12,13 +12,13 @@ use std::path::{Path, PathBuf};
 
 use fs_mistrust::{Mistrust, TrustedGroup};
 use rustbalance_types::permissions::verify;
-use rustbalance_types::{no_follow, secret, trusted_group, whole_file};
+use rustbalance_types::{bounded_file, no_follow, secret, trusted_group, whole_file};
 use zeroize::Zeroizing;
 
 use crate::error::KeyError;
 use crate::file_protection::{self, FileProtection};
 use crate::format;
-use crate::limits::CREDENTIALS_FILE_BYTES_MAX;
+use crate::limits::{CREDENTIALS_FILE_BYTES_MAX, KEY_FILE_BYTES_MAX};
 
 /// The advice for a file that cannot be made.
 const WRITE_ADVICE: &str = "choose a directory that exists and that this user may write to";
@@ -165,6 +165,13 @@ pub fn sealed_address_file(sealed: &Path) -> PathBuf {
     let mut path = sealed.as_os_str().to_owned();
     path.push(".address");
     path.into()
+}
+
+/// Whether the file at `path` is sealed or a placeholder, whatever its permissions are.
+pub fn is_sealed(path: &Path) -> bool {
+    let start =
+        bounded_file::open_regular(path).and_then(|file| secret::read(file, KEY_FILE_BYTES_MAX));
+    start.is_ok_and(|start| format::is_sealed(&start))
 }
 
 /// Overwrite a file with zeros and remove it. It is removed even if overwriting fails. A disk may

@@ -10,6 +10,8 @@ use crate::error::SealedError;
 pub enum SealTo {
     /// A passphrase.
     Passphrase(Passphrase),
+    /// A passphrase that opens another key of this machine.
+    ExistingPassphrase(Passphrase),
 }
 
 impl SealTo {

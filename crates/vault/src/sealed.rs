@@ -30,6 +30,8 @@ use crate::scrypt_memory::in_turn;
 pub enum SealTo {
     /// A passphrase.
     Passphrase(Passphrase),
+    /// A passphrase that opens another key of this machine, and may therefore be short.
+    ExistingPassphrase(Passphrase),
     /// These public keys; at least one.
     Recipients(Vec<Box<dyn age::Recipient + Send + Sync>>),
 }
@@ -235,8 +237,10 @@ pub fn seal_at_cost(contents: &[u8], to: &SealTo, log_n: u8) -> Result<Vec<u8>, 
     let failed = |error: &dyn fmt::Display| SealedError::Seal(error.to_string());
     let scrypt_recipient;
     let recipients: Vec<&dyn age::Recipient> = match to {
-        SealTo::Passphrase(passphrase) => {
-            let mut recipient = scrypt::Recipient::new(passphrase.for_sealing()?);
+        SealTo::Passphrase(passphrase) | SealTo::ExistingPassphrase(passphrase) => {
+            let is_new = matches!(to, SealTo::Passphrase(_));
+            let text = if is_new { passphrase.for_sealing() } else { passphrase.visible_line() };
+            let mut recipient = scrypt::Recipient::new(text?);
             recipient.set_work_factor(log_n);
             scrypt_recipient = recipient;
             vec![&scrypt_recipient]
@@ -247,7 +251,7 @@ pub fn seal_at_cost(contents: &[u8], to: &SealTo, log_n: u8) -> Result<Vec<u8>, 
     };
     let wrap_file_key = || Encryptor::with_recipients(recipients.into_iter());
     let encryptor = match to {
-        SealTo::Passphrase(_) => in_turn(log_n, wrap_file_key),
+        SealTo::Passphrase(_) | SealTo::ExistingPassphrase(_) => in_turn(log_n, wrap_file_key),
         SealTo::Recipients(_) => wrap_file_key(),
     };
     let encryptor = encryptor.map_err(|error| match error {

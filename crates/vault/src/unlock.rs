@@ -275,6 +275,22 @@ impl Unlocker {
         found
     }
 
+    /// Returns the passphrase that was given or is configured, if it opens the sealed file at
+    /// `path`. Never prompts.
+    pub fn passphrase_of(&self, path: &Path) -> Option<Passphrase> {
+        let given = self.passphrase.lock().clone();
+        let passphrase = given.or_else(|| {
+            let unlock = self.unlock.lock().clone()?;
+            match opener(&unlock, path) {
+                Ok(Some(Opener::Passphrase(passphrase))) => Some(passphrase),
+                _ => None,
+            }
+        })?;
+        let (sealed, _) = file::read(path, CREDENTIALS_FILE_BYTES_MAX).ok()?;
+        self.check_room(path, &sealed).ok()?;
+        Opener::Passphrase(passphrase.clone()).open(&sealed).is_ok().then_some(passphrase)
+    }
+
     /// Whether this unlocker has opened `keys` from a sealed file.
     pub fn has_opened(&self, keys: &Arc<ServiceKeys>) -> bool {
         let is_same = |entry: &Weak<ServiceKeys>| std::ptr::eq(entry.as_ptr(), Arc::as_ptr(keys));
@@ -490,6 +506,12 @@ pub fn opener(unlock: &Unlock, sealed: &Path) -> Result<Option<Opener>, KeyError
 /// Whether a file is a placeholder for keys that are kept in memory only.
 pub fn is_in_memory(path: &Path) -> bool {
     file::read(path, KEY_FILE_BYTES_MAX).is_ok_and(|(bytes, _)| is_placeholder(&bytes))
+}
+
+/// Whether a file is sealed with a passphrase, and not to recipients.
+pub fn has_passphrase(path: &Path) -> bool {
+    file::read(path, CREDENTIALS_FILE_BYTES_MAX)
+        .is_ok_and(|(bytes, _)| is_sealed(&bytes) && work_factor(&bytes).is_some())
 }
 
 impl fmt::Debug for Unlocker {

@@ -69,7 +69,9 @@ fn members_and_clients(fault: DiskFault) {
         assert_has(&b.run("cluster status").out, &["in no cluster"]);
     });
     b.wait_until("its leave is stored", 90, || b.stored("cluster.json").is_none());
-    a.ask("cluster leave");
+    assert_has(&a.ask("cluster leave"), &["its keys are locked", "cluster init"]);
+    assert!([&a, &b, &c].iter().all(|node| node.keys()["state"] == "locked"));
+    assert_eq!(a.keys()["key_on_disk"], "sealed");
     assert_eq!(a.stored("cluster.json"), None);
 }
 

@@ -5,7 +5,7 @@ use std::io::Read as _;
 use kit::{Process, Signal, assert_has, assert_lacks, echo, echoes, free_address};
 
 use super::{DiskFault, PASSPHRASE, Server, fails};
-use crate::common::{RUN, configured, connect, hello, under, with_input};
+use crate::common::{RUN, configured, connect, hello, service, under, with_input};
 use crate::process::number_of;
 
 #[test]
@@ -101,4 +101,25 @@ fn without_memory_for_scrypt_sealing_is_refused_and_the_stream_goes_on() {
     fails(sealed, "needs 288 MiB of free memory");
     assert_eq!(place.bytes("state/main.key"), plain);
     assert!(echoes(&mut client, 1), "the stream goes on");
+}
+
+#[test]
+fn a_new_key_beside_a_sealed_one_is_named_or_sealed() {
+    let server = Server::start(hello());
+    server.vault("seal", PASSPHRASE).ok();
+    let config = || hello().with(service("shop", ""));
+    server.place.configure(config());
+    assert_eq!(server.run("reload").code, 0);
+    assert_has(&server.ask("vault status"), &["shop: its key is NOT SEALED"]);
+    fails(server.vault("seal", "another horse"), "nothing was sealed");
+
+    server.place.write_private("secret", PASSPHRASE);
+    server.place.configure(config().set("vault.unlock", "file:secret").with(service("blog", "")));
+    assert_eq!(server.run("reload").code, 0);
+    assert!(server.place.bytes("state/blog.key").starts_with(b"age-encryption.org"));
+    assert!(server.stored("blog.key.address").is_some());
+
+    fails(server.run("vault wipe --yes"), "shop.key is NOT SEALED");
+    let is_left = ["main.key", "blog.key", "shop.key"].map(|name| server.stored(name).is_some());
+    assert_eq!(is_left, [false, false, true]);
 }

@@ -118,7 +118,10 @@ impl ClusterVaultAnswer {
     /// Returns a line for each node that has not carried out the whole command.
     pub fn failures(&self) -> Vec<String> {
         let lists = [
-            (&self.unsealed, "has keys that are NOT SEALED, which stay open and on its disk"),
+            (
+                &self.unsealed,
+                "has keys that are NOT SEALED, which stay on its disk; its log names them",
+            ),
             (&self.files_left, "locked, but NOT STORED, or a FILE IS LEFT; see its log"),
             (&self.unreached, "NOT REACHED; the node obeys when it hears of this"),
         ];

@@ -253,6 +253,8 @@ pub(crate) enum ClusterSubcommand {
         target: Target,
     },
     /// Leave the cluster, after another node has taken over; rejoining needs a new ticket
+    ///
+    /// Locks the sealed keys, names the plain ones, deletes no key, and disables the systemd unit.
     Leave {
         /// Which running service is meant.
         #[command(flatten)]

@@ -25,6 +25,14 @@ pub(super) fn join(_: &str, _: &JoinArgs, _: &Target) -> anyhow::Result<FullStat
     bail!(REFUSAL)
 }
 
+/// Refuses.
+pub(super) fn disable_unit(_: &Target) -> anyhow::Result<()> {
+    bail!("the systemd unit was not disabled: {REFUSAL}")
+}
+
+/// Does nothing: this build knows no unit.
+pub(super) fn warn_of_disabled_unit(_: &Target) {}
+
 /// Returns `false`: this build reads no ticket, so only an empty line ends one.
 pub(super) fn is_whole_ticket(_: &str) -> bool {
     false

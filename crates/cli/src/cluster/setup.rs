@@ -10,14 +10,16 @@ mod join;
 
 use std::process::ExitCode;
 
+use anyhow::anyhow;
 use rustbalance_admin::ClusterCommand;
 use rustbalance_cluster::files;
 use rustbalance_cluster::ticket::{Ticket, TicketError};
 use rustbalance_config::FullConfig;
+use rustbalance_types::shell;
 use rustbalance_types::state_dir::StateDir;
 
 pub(super) use self::init::run as init;
-use self::installation::find_config;
+use self::installation::{Installation, find_config, systemctl};
 pub(super) use self::join::run as join;
 use crate::args::Target;
 use crate::output::{finish, print_stdout};
@@ -44,6 +46,38 @@ pub(super) fn identity(target: &Target) -> Option<ExitCode> {
     }
     let identity = entered.and_then(|()| read_identity(&config));
     Some(finish(identity.map(|identity| print_stdout(&format!("{identity}\n")))))
+}
+
+/// Keeps a reboot from starting a node that has left, and from opening its keys. The process runs
+/// on, because clients with an older descriptor still come.
+pub(super) fn disable_unit(target: &Target) -> anyhow::Result<()> {
+    let Some(unit) = unit_of(target).filter(|unit| is_enabled(unit)) else { return Ok(()) };
+    let word = shell::word(&unit);
+    systemctl(&["disable", &unit]).map_err(|error| {
+        anyhow!("{unit} is still enabled; run `systemctl disable {word}` as root ({error})")
+    })?;
+    print_stdout(&format!("disabled {unit}; `systemctl enable {word}` undoes that\n"));
+    Ok(())
+}
+
+/// Warns if systemd would not start the node after a reboot.
+pub(super) fn warn_of_disabled_unit(target: &Target) {
+    if let Some(unit) = unit_of(target).filter(|unit| !is_enabled(unit)) {
+        let word = shell::word(&unit);
+        eprintln!("warning: a reboot does not start this node; run `systemctl enable {word}`");
+    }
+}
+
+/// Returns the unit of the process that `target` names. A socket alone shows no unit.
+fn unit_of(target: &Target) -> Option<String> {
+    if target.socket.is_some() || target.onionbalance.is_some() {
+        return None;
+    }
+    Installation::find(target).ok()?.unit()
+}
+
+fn is_enabled(unit: &str) -> bool {
+    systemctl(&["is-enabled", unit]).is_ok()
 }
 
 /// Whether `text` is a ticket with all of its signature.

@@ -139,6 +139,11 @@ pub trait LocalKeys: Send + Sync {
 
     /// Returns the state of the key files and of the stored authorized clients.
     fn disk(&self) -> DiskReport;
+
+    /// Whether the last lock or wipe has left a plain key file that no service runs with.
+    fn has_unused_plain_keys(&self) -> bool {
+        false
+    }
 }
 
 /// This node's identity, address and files.

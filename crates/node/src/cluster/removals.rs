@@ -1,6 +1,8 @@
 //! The commands that take a right away: `cluster evict`, `cluster leave` and `client remove`. Each
 //! holds in memory at once, and succeeds only if every node that answers has stored it.
 
+use std::sync::Arc;
+
 use rustbalance_cluster::keys::vault::storage::Unconfirmed;
 use rustbalance_cluster::membership::CommandError;
 use rustbalance_types::text::escape_control;
@@ -18,6 +20,11 @@ pub(super) enum ClusterCommandError {
         .warning.as_ref().map(|text| format!("; {text}")).unwrap_or_default()
     )]
     NotStored { effect: String, nodes: String, warning: Option<String> },
+    #[error(
+        "this node has left its cluster, but its keys are NOT LOCKED; run `rustbalance vault lock` \
+         ({0})"
+    )]
+    NotLocked(String),
     #[error("this node should not stop now:\n  {}", .0.join("\n  "))]
     NotOkToStop(Vec<String>),
     #[error(
@@ -39,7 +46,8 @@ impl LocalNode {
         answer(&format!("{name} is out of the cluster"), self.vault.confirm_eviction(machine).await)
     }
 
-    /// Leaves the cluster. Returns a text for the operator if a node was not reached.
+    /// Leaves the cluster, and locks the keys. Returns a text for the operator that names the keys,
+    /// and the nodes that were not reached.
     pub(super) async fn leave(&self) -> Result<Option<String>, ClusterCommandError> {
         let mut nodes = match self.membership.node() {
             Ok(node) if node.has_quorum() => self.vault.give_up_grants().await,
@@ -54,7 +62,14 @@ impl LocalNode {
             Err(CommandError::File(_)) => nodes.unstored.push(self.membership.name().to_owned()),
             left => left?,
         }
-        answer("this node has left its cluster", nodes)
+        let vault = Arc::clone(&self.keys.vault);
+        let lock = move || vault.lock_after_leave().map_err(|error| error.to_string());
+        let keys = rustbalance_cluster::blocking::run(lock).await;
+        let keys = keys.unwrap_or_else(|error| Err(error.to_string()));
+        let effect = "this node has left its cluster";
+        let mut lines = Vec::from_iter(judge(effect, nodes)?);
+        lines.extend(keys.map_err(ClusterCommandError::NotLocked)?);
+        Ok((!lines.is_empty()).then(|| format!("{effect}\nwarning: {}", lines.join("\nwarning: "))))
     }
 }
 

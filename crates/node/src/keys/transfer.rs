@@ -277,6 +277,10 @@ impl LocalKeys for KeyTransfer {
         DiskReport { keys, write: if is_stored { WriteState::Stored } else { WriteState::Failed } }
     }
 
+    fn has_unused_plain_keys(&self) -> bool {
+        self.vault.has_unused_plain_keys.load(Ordering::Relaxed)
+    }
+
     fn obey(&self, command: LockOrWipe) -> Result<(), NotGiven> {
         self.vault.obey(command).map_err(|error| NotGiven(error.to_string()))
     }

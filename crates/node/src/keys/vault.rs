@@ -12,7 +12,9 @@ mod address;
 #[cfg(feature = "cluster")]
 mod cluster;
 mod disk;
+mod left_keys;
 mod lock;
+mod new_key;
 mod other_holder;
 pub(crate) mod provided;
 mod removal;
@@ -48,12 +50,20 @@ use crate::keys::stored_credentials;
 use crate::limits::UNLOCK_TRIES_A_MINUTE;
 use crate::services::registry::{ServiceRegistry, ServiceShared};
 
-/// Why nothing was locked, opened or wiped.
+/// Why not all keys were locked, opened or wiped.
 #[derive(Debug, thiserror::Error)]
 pub enum VaultError {
     /// No key is sealed.
     #[error("no key is sealed: `rustbalance vault seal` seals the keys")]
     NothingSealed,
+    /// The command has done what it could, and has not reached every key.
+    #[error("{summary}:\n  {}", .lines.join("\n  "))]
+    Incomplete {
+        /// The outcome in a few words.
+        summary: &'static str,
+        /// A line for each key that was not reached, and then for each one that was.
+        lines: Vec<String>,
+    },
     /// No key is locked.
     #[error(
         "nothing is locked that this machine can open; in a cluster, run this on a node that has \
@@ -125,6 +135,9 @@ pub struct Vault {
     /// Whether a restarted node gets keys from other nodes only with the operator's approval
     /// (`[vault] rejoin = "approve"`).
     pub(crate) requires_approval: AtomicBool,
+    /// Whether the last command of the cluster has found a plain key that no service runs with.
+    #[cfg(feature = "cluster")]
+    pub(crate) has_unused_plain_keys: AtomicBool,
     unlocker: Unlocker,
     /// The file of each service's keys.
     sources: Mutex<Vec<(String, KeySource)>>,
@@ -272,6 +285,31 @@ impl SealedKeysContext<'_> {
     }
 }
 
+/// Returns the result of an unlock that has `opened` some services, and failed for others.
+fn conclude_unlock(
+    opened: Vec<String>,
+    mut errors: Vec<VaultError>,
+) -> Result<Vec<String>, VaultError> {
+    if opened.is_empty() {
+        // The caller acts on these two errors, and the others may follow from them.
+        let is_decisive = |error: &VaultError| {
+            matches!(error, VaultError::WantsPassphrase(_) | VaultError::LockedMeanwhile)
+        };
+        if let Some(at) = errors.iter().position(is_decisive).or((errors.len() == 1).then_some(0)) {
+            return Err(errors.swap_remove(at));
+        }
+    } else {
+        // Such a service has left the configuration, and only waits for its last streams.
+        errors.retain(|error| !matches!(error, VaultError::NoFile(_)));
+    }
+    if errors.is_empty() {
+        return Ok(opened);
+    }
+    let open = opened.iter().map(|name| format!("{name}: open"));
+    let lines = errors.iter().map(ToString::to_string).chain(open).collect();
+    Err(VaultError::Incomplete { summary: "some keys stay LOCKED", lines })
+}
+
 impl Vault {
     /// Create the vault. `sources` has the name and the key file of each service. From now on
     /// `unlocker` does not prompt, and keeps no passphrase.
@@ -287,6 +325,8 @@ impl Vault {
             observer: OnceLock::new(),
             old_process: OnceLock::new(),
             requires_approval: AtomicBool::new(false),
+            #[cfg(feature = "cluster")]
+            has_unused_plain_keys: AtomicBool::new(false),
             unlocker: with_room_check(unlocker, registry),
             sources: Mutex::new(sources),
             attempts: Mutex::default(),
@@ -369,11 +409,11 @@ impl Vault {
     }
 
     /// Open the locked keys, with this passphrase or by the configured method. Returns the names of
-    /// the services whose keys are open now; other services may have another passphrase. Takes a
-    /// second for each service, so never call it on a core that serves.
+    /// the services whose keys are open now. Takes a second for each service, so never call it on a
+    /// core that serves.
     ///
     /// # Errors
-    /// [`VaultError`], if no service's keys were opened.
+    /// [`VaultError`], if a service stays locked. The others are open then.
     pub fn unlock(&self, passphrase: Option<&Passphrase>) -> Result<Vec<String>, VaultError> {
         let locks = *self.lock_count();
         let mut locked = self.registry.all();
@@ -398,24 +438,17 @@ impl Vault {
             self.count_attempt()?;
         }
         let mut opened = Vec::new();
-        let mut first_error = None;
+        let mut errors = Vec::new();
         for service in locked {
             match self.open(&service, passphrase, locks) {
                 Ok(()) => opened.push(service.name().to_owned()),
-                Err(error) => first_error = first_error.or(Some(error)),
+                Err(error) => errors.push(error),
             }
         }
         if !opened.is_empty() {
             notify();
         }
-        match first_error {
-            Some(error) if opened.is_empty() => Err(error),
-            Some(error) => {
-                tracing::warn!("{error}");
-                Ok(opened)
-            }
-            None => Ok(opened),
-        }
+        conclude_unlock(opened, errors)
     }
 
     /// Returns the names of the services with a sealed file, if there are some and none is locked.

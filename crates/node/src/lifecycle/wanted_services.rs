@@ -1,15 +1,13 @@
 //! Joins each configured service with its keys, for a start or a reload.
 //! A service without a key gets a new key here.
 
-use std::sync::Arc;
-
 use crate::keys::receiving::ReceivingService;
 use crate::keys::vault::SealedKeysContext;
 use crate::preflight::keys::CheckedKeys;
 use crate::services::served::compare::Comparison;
 use rustbalance_config::FullConfig;
+use rustbalance_vault::FileProtection;
 use rustbalance_vault::unlock::Found;
-use rustbalance_vault::{FileProtection, MasterKey};
 
 use crate::error::{Error, ErrorKind};
 use crate::notice::Notice;
@@ -75,13 +73,7 @@ pub(crate) fn wanted_services(
                 }
                 sealed_keys.keys(config, service, found).map_err(refused)?
             }
-            None => {
-                let path = config.key_file(service);
-                let (key, _) =
-                    MasterKey::load_or_create(&path).map_err(|error| refused(error.to_string()))?;
-                notify(Notice::NewKey(path));
-                Arc::new(key.into())
-            }
+            None => sealed_keys.new_key(config, service, notify).map_err(refused)?,
         };
         wanted.keyed.push(KeyedService { config: service.clone(), keys });
     }

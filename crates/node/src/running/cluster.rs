@@ -78,7 +78,8 @@ impl Running {
         self.command_cluster(ClusterCommand::OkToStop).await.map(drop)
     }
 
-    /// Take this node out of its cluster for good. A notice names the nodes that were not reached.
+    /// Take this node out of its cluster for good, and lock its keys as [`Running::lock_keys`]
+    /// does. A notice names the keys, and the nodes that were not reached.
     ///
     /// # Errors
     /// Also if the node has left, but a disk does not have that yet; the message then says so.

@@ -38,7 +38,8 @@ impl Running {
     /// end.
     ///
     /// # Errors
-    /// [`ErrorKind::Key`] if no key is sealed, and [`ErrorKind::Busy`] in an upgrade.
+    /// [`ErrorKind::Key`] if a key is not sealed; the message names it, and the sealed keys are
+    /// locked. [`ErrorKind::Busy`] in an upgrade.
     /// [`ErrorKind::StateDir`] means that the keys are locked, but a file could not be removed.
     pub fn lock_keys(&self, all: bool) -> Result<Vec<String>, Error> {
         Ok(self.components.vault.lock(all).map_err(AdminError::from)?)
@@ -48,7 +49,7 @@ impl Running {
     /// of the services whose keys are now open. Blocks for about a second for each service.
     ///
     /// # Errors
-    /// If no key was opened.
+    /// If a service stays locked. The message names it, and the other keys are open.
     pub fn unlock_keys(&self, passphrase: Option<&Passphrase>) -> Result<Vec<String>, Error> {
         Ok(self.components.vault.unlock(passphrase).map_err(AdminError::from)?)
     }
@@ -58,7 +59,8 @@ impl Running {
     /// [`Running::lock_keys`] does.
     ///
     /// # Errors
-    /// As [`Running::lock_keys`]. If a file could not be removed, all other files are deleted.
+    /// As [`Running::lock_keys`]. A plain key is never deleted. If a file is left, all other
+    /// sealed files are deleted.
     pub fn wipe_keys(&self) -> Result<Vec<PathBuf>, Error> {
         Ok(self.components.vault.wipe().map_err(AdminError::from)?)
     }

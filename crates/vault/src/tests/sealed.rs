@@ -98,6 +98,8 @@ fn sealing_needs_eight_visible_characters_and_opening_takes_fewer() {
         assert!(error.contains("fewer than 8 characters"), "{short:?}: {error}");
     }
     sealed("123 5678").expect("it has eight");
+    let existing = seal_at_cost(b"secret", &SealTo::ExistingPassphrase(passphrase("a")), LITTLE);
+    assert_eq!(open("a", &existing.expect("another key has it")), Ok(b"secret".into()));
     assert_eq!(open(" a\r\n", &sealed_to_exactly("a")), Ok(b"secret".into()));
 }
 

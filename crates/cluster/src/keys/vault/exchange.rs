@@ -74,7 +74,8 @@ impl ClusterVault {
             is_locked: services
                 .iter()
                 .any(|service| service.is_locked() && !service.keys.has_borrowed_credentials(now)),
-            has_plain_keys: services.iter().any(|service| !service.is_sealed),
+            has_plain_keys: services.iter().any(|service| !service.is_sealed)
+                || self.keys.has_unused_plain_keys(),
             has_files_left: false,
             latest_ms: record.latest_ms(),
             grants: own_grants.cloned().collect(),

@@ -3,6 +3,7 @@
 //! keys, and carry out other nodes' commands to lock or wipe keys.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use rustbalance_cluster::keys::vault::LockOrWipe;
 use rustbalance_vault::OnionAddress;
@@ -39,6 +40,18 @@ impl Vault {
         sources.push((service.to_owned(), source));
     }
 
+    /// Locks the keys of a node that has left its cluster, and removes no file. Returns a line for
+    /// each key that is now locked, and for each plain one.
+    pub(crate) fn lock_after_leave(&self) -> Result<Vec<String>, VaultError> {
+        // A stored lock would outlast the next join, and keep the node from asking for its keys.
+        let locked = match self.notify_and_lock(false, &|| ()) {
+            Err(VaultError::NothingSealed) => Vec::new(),
+            locked => locked?,
+        };
+        let locked = locked.iter().map(|name| format!("service {name:?}: its keys are locked"));
+        Ok(locked.chain(self.open_plain_keys()).chain(self.unused_plain_keys()).collect())
+    }
+
     /// Carry out a cluster-wide command to lock keys (drop them from memory) or to wipe them (also
     /// remove their files). Keys whose file is not encrypted are not affected. A file that cannot
     /// be removed is no error, but shows in [`Self::has_files_left`].
@@ -49,6 +62,12 @@ impl Vault {
             LockOrWipe::Lock(all) => self.notify_and_lock(all, &|| ()).map(drop),
             LockOrWipe::Wipe => self.notify_and_wipe(&|| ()).map(drop),
         };
+        let unused = self.unused_plain_keys();
+        self.has_unused_plain_keys.store(!unused.is_empty(), Ordering::Relaxed);
+        let kept = if command == LockOrWipe::Wipe { self.stray_sealed_keys() } else { Vec::new() };
+        for line in [self.open_plain_keys(), unused, kept].concat() {
+            tracing::warn!("{line}");
+        }
         match result {
             Ok(()) | Err(VaultError::NothingSealed) => Ok(()),
             // The keys are locked, but a file is left on the disk.

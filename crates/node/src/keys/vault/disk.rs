@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use rustbalance_status::KeyOnDisk;
-use rustbalance_vault::KeyError;
 use rustbalance_vault::unlock::{Found, KeySource, Unlocker, is_in_memory};
+use rustbalance_vault::{CredentialsError, KeyError, OnionAddress, file};
 
 use super::Vault;
 use crate::keys::stored_credentials;
@@ -80,13 +80,28 @@ impl Vault {
 
     /// Returns the files that have a service's keys in plain.
     pub(super) fn plain_files(&self, service: &ServiceShared) -> Vec<PathBuf> {
-        let is_plain = |file: &KeySource| match Unlocker::closed().load(file) {
-            Ok(Found::Keys(keys)) => keys.onion_address().to_string() == service.onion,
-            Ok(Found::Sealed(_)) | Err(KeyError::Format { .. }) => false,
-            // A file that this process may not use can still be plain.
-            Err(_) => file.path().exists(),
-        };
-        let files = self.key_files(service.name()).into_iter();
-        files.filter(is_plain).map(|file| file.path().to_owned()).collect()
+        let is_its_own = |address: OnionAddress| address.to_string() == service.onion;
+        let mut files = self.key_files(service.name());
+        files.retain(|source| has_plain_keys(source, is_its_own));
+        files.iter().map(|source| source.path().to_owned()).collect()
+    }
+}
+
+/// Whether a file has keys in plain.
+pub(super) fn is_plain(source: &KeySource) -> bool {
+    has_plain_keys(source, |_| true)
+}
+
+fn has_plain_keys(source: &KeySource, is_wanted: impl Fn(OnionAddress) -> bool) -> bool {
+    match Unlocker::closed().load(source) {
+        Ok(Found::Keys(keys)) => is_wanted(keys.onion_address()),
+        Ok(Found::Sealed(_))
+        | Err(
+            KeyError::Format { .. }
+            | KeyError::NotAFile { .. }
+            | KeyError::Credentials { source: CredentialsError::Unknown, .. },
+        ) => false,
+        // A file that this process may not use can still be plain.
+        Err(_) => source.path().exists() && !file::is_sealed(source.path()),
     }
 }

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use rustbalance_types::clock;
-use rustbalance_vault::{Locked, ServiceKeys};
+use rustbalance_vault::{Locked, ServiceKeys, file};
 
-use super::{KeyRemoval, Vault, VaultError};
+use super::{KeyRemoval, Vault, VaultError, read_address, save_address};
 use crate::keys::stored_credentials;
 use crate::run_command::ChangeKind;
 
@@ -18,17 +18,43 @@ impl Vault {
     /// time periods that are published now, and removes all stored credentials.
     ///
     /// # Errors
-    /// [`VaultError::NothingSealed`], [`VaultError::HandingOver`]; with [`VaultError::Left`] the
-    /// keys are locked despite the error.
+    /// [`VaultError::NothingSealed`], [`VaultError::HandingOver`]; with [`VaultError::Left`] and
+    /// [`VaultError::Incomplete`] the sealed keys are locked despite the error.
     pub fn lock(&self, all: bool) -> Result<Vec<String>, VaultError> {
         let locked = self.notify_and_lock(all, &|| {
             self.observer.get().into_iter().for_each(|observer| observer.locked(false))
-        })?;
-        self.store_lock().map(|()| locked)
+        });
+        let describe = |name: &String| format!("{name}: locked");
+        self.conclude(locked, describe, Vec::new())
+    }
+
+    /// Stores a lock or a wipe, and fails if it has not reached every key. `describe` words an item
+    /// of its `result`. `kept` names the sealed files that are left.
+    fn conclude<T>(
+        &self,
+        result: Result<Vec<T>, VaultError>,
+        describe: impl Fn(&T) -> String,
+        kept: Vec<String>,
+    ) -> Result<Vec<T>, VaultError> {
+        let mut left = self.open_plain_keys();
+        left.extend(self.unused_plain_keys());
+        left.extend(kept);
+        let done = match result {
+            Err(VaultError::NothingSealed) if !left.is_empty() => {
+                return Err(VaultError::Incomplete { summary: "no key is sealed", lines: left });
+            }
+            result => result?,
+        };
+        self.store_lock()?;
+        if left.is_empty() {
+            return Ok(done);
+        }
+        left.extend(done.iter().map(describe));
+        Err(VaultError::Incomplete { summary: "some keys are left", lines: left })
     }
 
     /// Store a node's lock. Without that, another node would open its keys after a restart.
-    pub(super) fn store_lock(&self) -> Result<(), VaultError> {
+    fn store_lock(&self) -> Result<(), VaultError> {
         self.observer.get().map_or(Ok(()), |observer| observer.store()).map_err(VaultError::Left)
     }
 
@@ -103,18 +129,44 @@ impl Vault {
     /// Lock all sealed keys, and remove their files. Returns the removed paths.
     ///
     /// # Errors
-    /// [`VaultError`]; with [`VaultError::Left`] all other files were removed.
+    /// [`VaultError`]; with [`VaultError::Left`] and [`VaultError::Incomplete`] all other sealed
+    /// files were removed.
     pub fn wipe(&self) -> Result<Vec<PathBuf>, VaultError> {
         let removed = self.notify_and_wipe(&|| {
             self.observer.get().into_iter().for_each(|observer| observer.locked(true))
-        })?;
-        self.store_lock().map(|()| removed)
+        });
+        let describe = |path: &PathBuf| format!("removed {}", path.display());
+        self.conclude(removed, describe, self.stray_sealed_keys())
     }
 
     /// As [`Self::wipe`], but calls `notify` in place of the observer, before the keys are dropped.
     pub(super) fn notify_and_wipe(&self, notify: &dyn Fn()) -> Result<Vec<PathBuf>, VaultError> {
         let mut locks = self.lock_count();
-        let services = self.drop_open_keys(&mut locks, KeyRemoval::Wipe, notify)?;
+        // This includes the files of services that are configured, but do not run.
+        let mut sealed = self.sources.lock().clone();
+        sealed.retain(|(_, source)| file::is_sealed(source.path()));
+        let mut services = match self.drop_open_keys(&mut locks, KeyRemoval::Wipe, notify) {
+            Err(VaultError::NothingSealed) if !sealed.is_empty() => {
+                notify();
+                *locks += 1;
+                Vec::new()
+            }
+            locked => locked?,
+        };
+        let running = self.registry.all();
+        for (name, source) in sealed {
+            let keys = running.iter().find(|shared| shared.name() == name);
+            let address = keys
+                .map(|shared| shared.keys.borrow().onion_address())
+                .or_else(|| read_address(&file::sealed_address_file(source.path())));
+            // The stored address keeps a later start from making a new key.
+            if let Some(address) = address {
+                save_address(self.state_dir(), &name, source.path(), address);
+            }
+            if keys.is_none() {
+                services.push(name);
+            }
+        }
         self.remove_files(&services).map_err(VaultError::Left)
     }
 }

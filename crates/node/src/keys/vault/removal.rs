@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use rustbalance_vault::{KeyError, file};
 
 use super::Vault;
+use super::disk::is_plain;
 use crate::keys::stored_credentials;
 use crate::run_command::ChangeKind;
 
@@ -21,7 +22,7 @@ pub(super) struct PendingRemoval {
 #[derive(Clone)]
 struct WipedKey {
     service: String,
-    /// `None` for a service that has left the configuration, but still has open streams.
+    /// `None` if the file is plain, or if the service has left the configuration.
     path: Option<PathBuf>,
     /// The file's inode at the time of the command. A file that has taken its place is kept.
     inode: Option<u64>,
@@ -38,7 +39,9 @@ impl Vault {
         let mut removal = self.pending_removal.lock().clone().unwrap_or_default();
         removal.wiped.retain(|key| !wiped.contains(&key.service));
         removal.wiped.extend(wiped.iter().map(|service| {
-            let path = self.source(service).map(|source| source.path().to_owned());
+            // A plain key may have taken the place of the sealed file.
+            let source = self.source(service).filter(|source| !is_plain(source));
+            let path = source.map(|source| source.path().to_owned());
             WipedKey { service: service.clone(), inode: path.as_deref().and_then(inode), path }
         }));
         let mut result = stored_credentials::remove_except(self.state_dir(), |_| false);

@@ -10,12 +10,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rustbalance_admin::{AdminError, AdminErrorKind, SealAnswer};
-use rustbalance_types::{no_follow, whole_file};
+use rustbalance_types::{no_follow, shell, whole_file};
 use rustbalance_vault::error::SealedError;
 use rustbalance_vault::limits::SCRYPT_LOG_NEW;
 use rustbalance_vault::scrypt_memory::{self, NoRoom};
 use rustbalance_vault::sealed::{self, Passphrase, SealTo};
-use rustbalance_vault::unlock::{Found, KeySource};
+use rustbalance_vault::unlock::{Found, KeySource, has_passphrase};
 use rustbalance_vault::{FileProtection, KeyError, ServiceKeys, file};
 
 use super::{Vault, save_address};
@@ -70,7 +70,7 @@ impl Vault {
     /// call it on a core that serves.
     ///
     /// # Errors
-    /// If all keys are sealed already, and `passphrase` opens none of their files.
+    /// If some keys have a passphrase already, and `passphrase` opens none of their files.
     pub fn seal(&self, passphrase: Option<&Passphrase>) -> Result<SealAnswer, AdminError> {
         let mut answer = SealAnswer::default();
         let failure = |name: &str, error| format!("service {name:?} is NOT SEALED: {error}");
@@ -81,20 +81,27 @@ impl Vault {
                 Err(error) => answer.failures.push(failure(service.name(), error)),
             }
         }
-        if passphrase.is_none() && plain.iter().any(|key| !key.is_resent) {
+        let needs_passphrase = plain.iter().any(|key| !key.is_resent);
+        if passphrase.is_none() && needs_passphrase {
             answer.wants_passphrase = true;
             return Ok(answer);
         }
+        let needed = passphrase.filter(|_| needs_passphrase);
+        let to = needed.map(|passphrase| self.seal_to(passphrase)).transpose()?;
         for key in &plain {
-            let passphrase = passphrase.filter(|_| !key.is_resent);
-            if let Err(error) = self.seal_key(key, passphrase, &mut answer) {
+            let sealing = needed.zip(to.as_ref()).filter(|_| !key.is_resent);
+            if let Err(error) = self.seal_key(key, sealing, &mut answer) {
                 answer.failures.push(failure(key.service.name(), error));
             }
         }
         for service in self.registry.configured().iter().filter(|shared| self.is_sealed(shared)) {
             answer.failures.extend(self.plain_files(service).iter().map(|path| {
-                format!("{} still has plain keys; back it up, and `shred -u` it", path.display())
+                let path = shell::path(path);
+                format!("{path} still has plain keys; back it up, and run `shred -u {path}`")
             }));
+        }
+        if answer.failures.is_empty() {
+            answer.failures = self.unused_plain_keys();
         }
         if answer.sealed.is_empty() && answer.failures.is_empty() {
             self.confirm_sealed(passphrase, &mut answer)?;
@@ -104,6 +111,22 @@ impl Vault {
             format!("node {node:?} may still have plain keys: run `rustbalance vault seal` there")
         }));
         Ok(answer)
+    }
+
+    /// Checks that `passphrase` is that of a key that is sealed already, if there is one. One
+    /// `vault unlock` then opens all keys.
+    fn seal_to(&self, passphrase: &Passphrase) -> Result<SealTo, AdminError> {
+        let sources = self.sources.lock().clone();
+        let sealed = sources.into_iter().filter(|(_, source)| has_passphrase(source.path()));
+        let sealed: Vec<String> = sealed.map(|(name, _)| name).collect();
+        if sealed.is_empty() {
+            return Ok(SealTo::Passphrase(passphrase.clone()));
+        }
+        self.check_passphrase(&sealed, passphrase).map_err(|error| {
+            let text = format!("nothing was sealed: give the other keys' passphrase ({error})");
+            AdminError::new(AdminErrorKind::Key, text)
+        })?;
+        Ok(SealTo::ExistingPassphrase(passphrase.clone()))
     }
 
     /// Answers a repeated command. That succeeds only with the passphrase that the files have.
@@ -146,12 +169,12 @@ impl Vault {
         Ok(Some(PlainKey { service: Arc::clone(service), source, is_resent }))
     }
 
-    /// Replaces one key file, and adds the outcome to `answer`. Without a `passphrase`, the new
+    /// Replaces one key file, and adds the outcome to `answer`. Without a passphrase, the new
     /// file is the placeholder for credentials that are in memory only.
     fn seal_key(
         &self,
         key: &PlainKey,
-        passphrase: Option<&Passphrase>,
+        sealing: Option<(&Passphrase, &SealTo)>,
         answer: &mut SealAnswer,
     ) -> Result<(), SealError> {
         let PlainKey { service, source, .. } = key;
@@ -163,7 +186,7 @@ impl Vault {
             return Err(SealError::Upgrading);
         }
         // Opening the new file would end the operator's lock for all files.
-        if self.unlocker.is_locked() && self.registry.all().iter().any(|other| other.is_locked()) {
+        if self.has_locked_file() {
             return Err(SealError::Locked);
         }
         if self.source(name).as_ref() != Some(source) || self.is_sealed(service) {
@@ -171,7 +194,7 @@ impl Vault {
         }
         let new_path = path.with_added_extension("sealing");
         let plain_file = no_follow::options().write(true).open(path);
-        let replaced = self.write_and_open(key, &new_path, passphrase).and_then(|keys| {
+        let replaced = self.write_and_open(key, &new_path, sealing).and_then(|keys| {
             write(&file::sealed_address_file(path), format!("{}\n", service.onion).as_bytes())?;
             std::fs::rename(&new_path, path).map_err(cannot_write(path))?;
             Ok(keys)
@@ -187,7 +210,7 @@ impl Vault {
         // Wake `renewal`, which stores credentials only for sealed keys.
         self.stored_periods.send_modify(|_| ());
         tracing::info!(service = name, "the operator has sealed its keys");
-        answer.sealed.push(match passphrase {
+        answer.sealed.push(match sealing {
             Some(_) => format!("{name}: sealed in {}, and open", path.display()),
             None => format!("{name}: the credentials are in memory only"),
         });
@@ -205,17 +228,17 @@ impl Vault {
         &self,
         key: &PlainKey,
         path: &Path,
-        passphrase: Option<&Passphrase>,
+        sealing: Option<(&Passphrase, &SealTo)>,
     ) -> Result<Arc<ServiceKeys>, SealError> {
         let (plain, _) = file::read(key.source.path(), CREDENTIALS_FILE_BYTES_MAX)?;
         let source = match key.source {
             KeySource::Master(_) => KeySource::Master(path.to_owned()),
             KeySource::Credentials(_, warning) => KeySource::Credentials(path.to_owned(), warning),
         };
-        let found = match passphrase {
-            Some(passphrase) => {
+        let found = match sealing {
+            Some((passphrase, to)) => {
                 scrypt_memory::check_room(SCRYPT_LOG_NEW, free_bytes)?;
-                write(path, &sealed::seal(&plain, &SealTo::Passphrase(passphrase.clone()))?)?;
+                write(path, &sealed::seal(&plain, to)?)?;
                 // Open it as a start would. `NoTerminal`: that start waits for `vault unlock`.
                 match self.unlocker.read(path, CREDENTIALS_FILE_BYTES_MAX) {
                     Ok(_) | Err(KeyError::Sealed { source: SealedError::NoTerminal, .. }) => {}

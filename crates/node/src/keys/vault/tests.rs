@@ -49,6 +49,13 @@ fn shut(registry: &ServiceRegistry) -> Arc<ServiceShared> {
     registry.all().into_iter().find(|one| one.name() == "shut").expect("it is there")
 }
 
+/// Asserts that a command has named the plain key, and has reported `done`.
+#[track_caller]
+fn assert_partial<T: std::fmt::Debug>(result: Result<T, VaultError>, done: &str) {
+    let Err(VaultError::Incomplete { lines, .. }) = &result else { panic!("{result:?}") };
+    assert!(lines[0].starts_with("service \"open\"") && lines[1..] == [done], "{lines:?}");
+}
+
 #[test]
 fn of_two_services_the_sealed_one_is_locked_alone() {
     let directory = tempfile::tempdir().expect("a temporary directory");
@@ -59,12 +66,13 @@ fn of_two_services_the_sealed_one_is_locked_alone() {
         locked.map(|one| one.name().to_owned()).collect()
     };
     assert!(locked(&registry).is_empty());
-    assert_eq!(vault.lock(false).expect("one is sealed"), ["shut"]);
+    assert_partial(vault.lock(false), "shut: locked");
     assert_eq!(locked(&registry), ["shut"]);
     vault.unlock(None).expect_err("it needs a passphrase");
     assert_eq!(vault.unlock(Some(&passphrase())).expect("it is right"), ["shut"]);
     assert!(locked(&registry).is_empty());
-    assert_eq!(vault.wipe().expect("it can be removed"), [directory.path().join("sealed.key")]);
+    let sealed = directory.path().join("sealed.key");
+    assert_partial(vault.wipe(), &format!("removed {}", sealed.display()));
     assert!(directory.path().join("open").exists(), "it is not sealed");
 }
 
@@ -85,11 +93,11 @@ fn credentials_are_kept_until_everything_is_locked() {
     assert!(!is_stored(), "the configuration wants none any more");
     vault.store_credentials(&service, &keys, Some(window));
 
-    vault.lock(false).expect("one is sealed");
+    assert_partial(vault.lock(false), "shut: locked");
     let now = Arc::clone(&service.keys.borrow());
     let ServiceKeys::Locked(locked) = &*now else { panic!("it is open") };
     assert_eq!(locked.stored.as_ref().map(|stored| stored.window()), Some(window));
-    vault.lock(true).expect("one is sealed");
+    assert_partial(vault.lock(true), "shut: locked");
     assert!(!is_stored());
     vault.store_credentials(&service, &keys, Some(window));
     assert!(!is_stored(), "the keys were locked meanwhile");
@@ -107,7 +115,7 @@ fn credentials_of_services_that_are_gone_are_removed() {
     let left = || names.map(|name| directory.path().join(name).exists());
     let (_, vault) = process(directory.path());
     assert_eq!(left(), [false, false, true, true], "the configuration knows one of them");
-    vault.lock(true).expect("one is sealed");
+    assert_partial(vault.lock(true), "shut: locked");
     assert_eq!(left(), [false, false, false, true]);
 }
 
@@ -123,7 +131,7 @@ fn a_new_process_locks_and_wipes_nothing_until_the_old_one_has_ended() {
     assert!(matches!(vault.wipe(), Err(VaultError::HandingOver)));
     assert!(directory.path().join("sealed.key").exists());
     vault.change_lock = Arc::new(ChangeLock::new(|_| Ok(())));
-    assert_eq!(vault.lock(false).expect("one key is sealed"), ["shut"]);
+    assert_partial(vault.lock(false), "shut: locked");
 }
 
 #[test]
@@ -133,4 +141,42 @@ fn an_old_process_drops_its_sealed_keys() {
     let keys = Arc::downgrade(&shut(&registry).keys.borrow());
     vault.drop_keys_for_good();
     assert!(keys.upgrade().is_none() && shut(&registry).keys.borrow().leaves_live());
+}
+
+#[test]
+fn a_wipe_reaches_a_service_that_does_not_run_and_keeps_plain_and_stray_files() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let (_registry, vault) = process(directory.path());
+    let path = |name: &str| directory.path().join(name);
+    std::fs::copy(path("sealed.key"), path("stray.key")).expect("the directory is ours");
+    std::fs::rename(path("sealed.key"), path("idle.key")).expect("the directory is ours");
+    vault.sources.lock().push(("idle".to_owned(), KeySource::Master(path("idle.key"))));
+    for name in ["sealed.key", "former.key", "node.key"] {
+        MasterKey::generate().create_new(&path(name)).expect("the file is new");
+    }
+    let text = vault.wipe().expect_err("keys are left").to_string();
+    for name in ["sealed.key", "former.key", "stray.key"] {
+        assert!(path(name).exists() && text.contains(name), "{name}: {text}");
+    }
+    assert!(!path("idle.key").exists() && !text.contains("node.key"), "{text}");
+}
+
+#[test]
+fn an_unlock_names_the_service_with_another_passphrase_and_opens_the_rest() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let (registry, vault) = process(directory.path());
+    let other = Passphrase::from_bytes(b"other horse").expect("the text is not empty");
+    let key = MasterKey::generate().to_tor_file_bytes();
+    let sealed = seal_at_cost(&key, &SealTo::Passphrase(other.clone()), 4).expect("a key seals");
+    let source = KeySource::Master(directory.path().join("second.key"));
+    file::create_new(source.path(), &sealed).expect("the directory is ours");
+    let found = vault.unlocker.unlock(&source, Some(other.clone()));
+    let Ok(Found::Keys(keys)) = found else { panic!("{found:?}") };
+    registry.add(vec![service_with_keys(&registry, keys, "second")]);
+    vault.sources.lock().push(("second".to_owned(), source));
+    vault.lock(false).expect_err("one key is plain");
+
+    let text = vault.unlock(Some(&passphrase())).expect_err("one stays locked").to_string();
+    assert!(text.contains("service \"second\"") && text.contains("shut: open"), "{text}");
+    assert_eq!(vault.unlock(Some(&other)).expect("the passphrase is right"), ["second"]);
 }

@@ -39,7 +39,7 @@ pub(super) fn routes() -> Router<Arc<Site>> {
 #[utoipa::path(post, path = "/api/v1/vault/order", tag = "keys",
     operation_id = "order_vault", request_body = VaultCommand,
     responses((status = 200, description = "What has changed", body = VaultAnswer),
-        (status = 409, description = "Nothing has changed", body = Refusal,
+        (status = 409, description = "Not every key was reached", body = Refusal,
             content_type = "application/problem+json"),
         Refusals))]
 async fn vault(
