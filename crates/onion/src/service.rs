@@ -196,14 +196,15 @@ impl Service {
 
     /// Makes this service share the list of authorized clients of `generation`, which has the same
     /// onion address and may be this service itself. The name and the client directory in this
-    /// service's settings then apply to all generations, and the clients are read from disk.
-    /// Blocks.
+    /// service's settings then apply to all generations, and the clients are read from disk:
+    /// from the list with this `stem`. Blocks.
     pub fn configure_clients(
         &self,
         generation: &Service,
         state_dir: &Path,
+        stem: &str,
     ) -> Result<(), ClientsError> {
-        self.clients.join(&generation.clients, &self.settings, state_dir)
+        self.clients.join(&generation.clients, &self.settings, state_dir, stem)
     }
 }
 

@@ -29,6 +29,7 @@ pub(crate) fn load(
     service: &str,
     address: OnionAddress,
 ) -> Option<Arc<Credentials>> {
+    follow_rename(state_dir, service, address);
     match read(&path(state_dir, service)) {
         Ok(stored) if stored.onion_address() == address => Some(Arc::new(stored)),
         Ok(_) | Err(KeyError::Missing { .. }) => None,
@@ -36,6 +37,22 @@ pub(crate) fn load(
             tracing::warn!(service, "cannot use the stored credentials: {error}");
             None
         }
+    }
+}
+
+/// If a service has no stored credentials, gives it those that its address has under another name.
+pub(crate) fn follow_rename(state_dir: &Path, service: &str, address: OnionAddress) {
+    let own = path(state_dir, service);
+    let is_of_address = |file: &PathBuf| {
+        file.file_name().is_some_and(|name| name.to_string_lossy().starts_with(PREFIX))
+            && read(file).is_ok_and(|stored| stored.onion_address() == address)
+    };
+    if !own.exists()
+        && let Ok(files) = std::fs::read_dir(state_dir)
+        && let Some(earlier) = files.flatten().map(|file| file.path()).find(is_of_address)
+        && let Err(error) = std::fs::rename(earlier, own)
+    {
+        tracing::warn!(service, "cannot rename the stored credentials: {error}");
     }
 }
 

@@ -370,6 +370,12 @@ impl Vault {
     /// is 0, remove all stored credentials.
     fn remove_unused_credentials(&self) {
         let wants_any = *self.stored_periods.borrow() > 0;
+        for shared in self.registry.all_configured() {
+            if wants_any && shared.is_locked() && self.source(shared.name()).is_some() {
+                let address = shared.keys.borrow().onion_address();
+                stored_credentials::follow_rename(self.state_dir(), shared.name(), address);
+            }
+        }
         let is_kept = |service: &str| wants_any && self.source(service).is_some();
         if let Err(error) = stored_credentials::remove_except(self.state_dir(), is_kept) {
             tracing::warn!("cannot remove unused stored credentials: {error}");

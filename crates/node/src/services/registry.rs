@@ -20,7 +20,6 @@ use std::sync::atomic::AtomicBool;
 use rustbalance_config::ServiceConfig;
 use rustbalance_onion::config::RemoteConfig;
 use rustbalance_onion::publish::revision::{RevisionError, Revisions, revisions_file};
-use rustbalance_onion::service::clients::ClientList;
 use rustbalance_onion::service::permit::Reason;
 use rustbalance_onion::status::PublisherStatus;
 use rustbalance_onion::{
@@ -227,11 +226,6 @@ impl ServiceShared {
             command: watch::channel(RunCommand::Serve).0,
             control_part: Mutex::new(Some(ControlPart { revisions, replaces })),
         }))
-    }
-
-    /// The path of the address's list of authorized clients.
-    pub(crate) fn client_list_file(&self) -> PathBuf {
-        ClientList::path(&self.directory, &self.stem)
     }
 
     /// Whether the service's keys are locked.
@@ -533,8 +527,8 @@ impl ServiceRegistry {
     /// adding it again. Blocks.
     pub(crate) fn configure_clients(&self, service: &Arc<ServiceShared>) {
         let newest = self.generations(&service.onion).pop().unwrap_or_else(|| Arc::clone(service));
-        let result = service.service.configure_clients(&newest.service, &service.directory);
-        if let Err(error) = result {
+        let ServiceShared { directory, stem, .. } = &**service;
+        if let Err(error) = service.service.configure_clients(&newest.service, directory, stem) {
             tracing::error!(service = service.name(), "{error}");
         }
     }

@@ -80,15 +80,17 @@ pub enum ClientsError {
 /// The client list of a private service, exported for another process that serves the same address.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ExportedClients {
-    service_name: String,
+    /// The stem of the list's file.
+    #[serde(rename = "service_name")]
+    stem: String,
     directory: PathBuf,
     entries: ClientEntries,
 }
 
 impl ClientList {
-    /// Returns the path of a service's client list.
-    pub fn path(state_dir: &Path, service: &str) -> PathBuf {
-        state_dir.join(format!("clients-{service}.json"))
+    /// Returns the path of the client list whose address's files have this stem.
+    pub fn path(state_dir: &Path, stem: &str) -> PathBuf {
+        state_dir.join(format!("clients-{stem}.json"))
     }
 
     /// Reads a client list; `None` if there is no file.

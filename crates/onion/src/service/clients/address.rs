@@ -26,6 +26,8 @@ use crate::limits::{CLIENTS_MAX, OTHERS_CLIENTS_SECONDS};
 pub(crate) struct AddressClients {
     /// The service's name in the newest configuration.
     service_name: String,
+    /// The stem of the client list's file, which a rename of the service does not change.
+    stem: String,
     /// The client directory, which has the `*.auth` files; `None` for a public service.
     directory: Option<PathBuf>,
     /// The directory of the client list's file. `None` until the list is read; until then no client
@@ -50,6 +52,7 @@ impl AddressClients {
     pub(super) fn new(settings: &ServiceSettings) -> AddressClients {
         AddressClients {
             service_name: settings.name.clone(),
+            stem: settings.name.clone(),
             directory: settings.clients_directory.clone(),
             ..AddressClients::default()
         }
@@ -67,9 +70,11 @@ impl AddressClients {
         &mut self,
         settings: &ServiceSettings,
         state_dir: &Path,
+        stem: &str,
     ) -> Result<(), ClientsError> {
         self.change(|address| {
             address.service_name.clone_from(&settings.name);
+            stem.clone_into(&mut address.stem);
             address.set_directory(settings.clients_directory.clone());
             address.load(state_dir)
         })
@@ -217,7 +222,7 @@ impl AddressClients {
     /// service.
     pub(crate) fn export(&self) -> Option<ExportedClients> {
         Some(ExportedClients {
-            service_name: self.service_name.clone(),
+            stem: self.stem.clone(),
             directory: self.directory.clone()?,
             entries: self.list.entries.clone(),
         })
@@ -229,7 +234,7 @@ impl AddressClients {
     pub(crate) fn import(&mut self, exported: &ExportedClients) {
         self.change(|address| {
             if address.directory.is_none() {
-                address.service_name.clone_from(&exported.service_name);
+                address.stem.clone_from(&exported.stem);
                 address.set_directory(Some(exported.directory.clone()));
             }
             address.merge_in_memory(&exported.entries);
@@ -250,7 +255,7 @@ impl AddressClients {
     /// Returns the client directory and the list's file; `None` if the service is public or its
     /// clients were not read yet.
     fn paths(&self) -> Option<(PathBuf, PathBuf)> {
-        let path = ClientList::path(self.state_dir.as_ref()?, &self.service_name);
+        let path = ClientList::path(self.state_dir.as_ref()?, &self.stem);
         Some((self.directory.clone()?, path))
     }
 

@@ -75,11 +75,12 @@ impl ServiceClients {
         other: &ServiceClients,
         settings: &ServiceSettings,
         state_dir: &Path,
+        stem: &str,
     ) -> Result<(), ClientsError> {
         let address = Arc::clone(&other.address.lock());
         *self.address.lock() = address;
         self.with(|address| {
-            let read = address.configure(settings, state_dir);
+            let read = address.configure(settings, state_dir, stem);
             // Added after `configure`, whose revocations must not affect the new generation: it has
             // not served any of the revoked clients.
             address.add_generation(&self.generation);

@@ -165,7 +165,7 @@ fn a_removal_reaches_an_older_generation_of_another_name_and_directory() {
     std::fs::write(moved.join("bob.auth"), key.to_string()).expect("there is room");
     let newer = generation("renamed", Some(moved));
     let (retirements, arrived) = (older.table.retirements(), clock::now());
-    newer.configure_clients(&older, place.path()).expect("all files are right");
+    newer.configure_clients(&older, place.path(), "main").expect("all files are right");
     assert!(!retirements.has_changed().expect("the generation lives"), "no client is gone");
 
     newer.clients.remove("bob", true).expect("bob is authorized");
@@ -220,7 +220,7 @@ fn a_client_that_a_renamed_service_lacks_is_shut_out_in_both_processes() {
     older.clients.add("bob", generate().0).expect("the name is free");
     let old_process = service(place.path());
     let newer = generation("renamed", Some(place.path().join("empty")));
-    newer.configure_clients(&older, place.path()).expect("all files are right");
+    newer.configure_clients(&older, place.path(), "main").expect("all files are right");
     old_process.clients.import(&newer.clients.export().expect("the service is private"));
     assert!(disconnects(&older) && disconnects(&old_process) && !disconnects(&newer));
 }
@@ -232,7 +232,7 @@ fn a_public_generation_turns_private_with_its_successor_even_if_no_file_can_be_r
     let public = generation("main", None);
     let private = generation("main", Some(place.path().join("clients")));
     let retirements = public.table.retirements();
-    private.configure_clients(&public, place.path()).expect_err("the list is damaged");
+    private.configure_clients(&public, place.path(), "main").expect_err("the list is damaged");
     assert_eq!(public.clients.descriptor_readers(), Some(Vec::new()));
     assert!(
         public.clients.take_change() && retirements.has_changed().expect("the generation lives")
@@ -244,7 +244,7 @@ fn a_public_generation_turns_private_with_its_successor_even_if_no_file_can_be_r
 fn an_old_process_stays_private_after_a_failed_upgrade_until_its_next_reload() {
     let place = tempfile::tempdir().expect("a temporary directory");
     let old = generation("main", None);
-    old.configure_clients(&old, place.path()).expect("a public service has no files");
+    old.configure_clients(&old, place.path(), "main").expect("a public service has no files");
     let new = service(place.path());
     new.clients.add("alice", generate().0).expect("the name is free");
     old.clients.import(&new.clients.export().expect("the service is private"));
@@ -252,6 +252,6 @@ fn an_old_process_stays_private_after_a_failed_upgrade_until_its_next_reload() {
     new.clients.add("carol", generate().0).expect("the name is free");
     old.clients.read(place.path()).expect("all files are right");
     assert_eq!(names(&old), ["alice", "carol"]);
-    old.configure_clients(&old, place.path()).expect("a public service has no files");
+    old.configure_clients(&old, place.path(), "main").expect("a public service has no files");
     assert_eq!(old.clients.descriptor_readers(), None);
 }

@@ -79,7 +79,7 @@ fn a_public_generation_publishes_no_public_descriptor_once_its_address_is_privat
     let settings = ServiceSettings { clients_directory, ..ServiceSettings::for_tests("main") };
     let private = Instances::new(1, 1).create_service(settings, Vec::new(), Arc::default(), None);
     let public = &world.processes[&0].service;
-    private.configure_clients(public, state_dir.path()).expect("the directory is writable");
+    private.configure_clients(public, state_dir.path(), "main").expect("the directory is writable");
     world.set_terms(ClusterTerms { is_private: Some(false), ..ClusterTerms::default() });
     assert!(world.read_publicly().is_none());
 }
