@@ -1,6 +1,7 @@
 //! The real binary without a Tor network: its commands, its answers to bad input, its process.
 
 mod added;
+mod backup;
 mod bad_input;
 mod bans;
 mod client_hello;

@@ -105,3 +105,33 @@ fn the_services_user_cannot_lead_root_to_other_files() {
     home.remove(FILE);
     home.rustbalance("check").fails(64, &["--config <FILE>"]);
 }
+
+#[test]
+fn a_backup_takes_every_unit_and_a_restore_gives_the_files_to_the_service() {
+    let Some(home) = install("") else { return };
+    let shop = format!("{STATE}-shop");
+    kit::write("/etc/rustbalance/shop.toml", kit::read(FILE));
+    let onions = [home.new_key("a.key"), home.new_key("b.key")];
+    home.write_private("secret", "only for root");
+    home.shell(&format!(
+        "install -d -m 700 -o {SERVICE_USER} {shop}; install -m 600 -o {SERVICE_USER} a.key {KEY}
+         install -m 600 -o {SERVICE_USER} b.key {shop}/main.key; ln -s $HOME/secret {STATE}/link"
+    ));
+    let saved = home.rustbalance("backup backup.tar");
+    assert_has(&saved.out, &[&onions[0], &onions[1]]);
+    saved.fails(1, &["link is missing"]);
+    assert!(!String::from_utf8_lossy(&home.bytes("backup.tar")).contains("only for root"));
+
+    let config = kit::read(FILE);
+    kit::write(FILE, PACKAGE);
+    home.shell(&format!(
+        "rm -r {shop} {STATE}/* /etc/rustbalance/shop.toml; ln -s $HOME/secret {KEY}
+         ln -s $HOME {STATE}/points; ln -s $HOME/secret {KEY}.restore-partial"
+    ));
+    home.rustbalance("restore backup.tar").fails(1, &[KEY]);
+    assert_has(&home.rustbalance("restore backup.tar --replace").ok(), &["rustbalance@shop"]);
+    assert_eq!(home.read("secret"), "only for root");
+    assert_eq!(kit::read(FILE), config);
+    home.shell(&format!("cmp a.key {KEY}; cmp b.key {shop}/main.key"));
+    assert_eq!(home.shell(&format!("find {STATE} {shop} ! -type l ! -uid {SERVICE_USER}")), "");
+}

@@ -35,6 +35,7 @@ mod admission;
 mod allocator;
 mod args;
 mod backend;
+mod backup;
 mod check;
 mod circuit;
 mod client;
@@ -193,12 +194,18 @@ enum CliCommand {
     /// Visit an onion service as a client, and show each step
     #[command(long_about = probe::LONG)]
     Probe(probe::ProbeArgs),
+    /// Save the configuration, the keys and the state in one archive
+    #[command(long_about = backup::LONG)]
+    Backup(backup::BackupArgs),
+    /// Put the files of a backup back
+    #[command(long_about = backup::restore::LONG)]
+    Restore(backup::restore::RestoreArgs),
 }
 
 /// The headings of `rustbalance --help` with their commands, the daily ones first.
 const GROUPS: &[(&str, &[&str])] = &[
     ("Daily", &["status", "top", "events", "check", "reload", "backend", "upgrade"]),
-    ("Set up", &["run", "doctor", "key", "import", "tune", "admin"]),
+    ("Set up", &["run", "doctor", "key", "import", "tune", "admin", "backup", "restore"]),
     ("Find a fault", &["probe", "descriptor", "log"]),
     ("Defend", &["circuit", "admission", "hydra", "vault", "client"]),
     ("Grow", &["turbo", "cluster", "service", "speed"]),
@@ -268,6 +275,8 @@ pub fn main() -> ExitCode {
         CliCommand::Reload(args) => reload::run(&args),
         CliCommand::Upgrade(args) => upgrade::run(&args),
         CliCommand::Probe(args) => probe::run(&args),
+        CliCommand::Backup(args) => backup::run(&args),
+        CliCommand::Restore(args) => backup::restore::run(&args),
     };
     output::report_lost_output(code)
 }

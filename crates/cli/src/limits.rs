@@ -179,5 +179,20 @@ pub(crate) const KEY_SEARCH_DEPTH_MAX: usize = 6;
 /// The maximum number of directory entries that `key import` examines.
 pub(crate) const KEY_SEARCH_ENTRIES_MAX: usize = 10_000;
 
+/// The maximum size of a file in a backup.
+pub(crate) const BACKUP_FILE_BYTES_MAX: u64 = 16 << 20;
+
+/// The maximum size of all files in a backup.
+pub(crate) const BACKUP_BYTES_MAX: usize = 256 << 20;
+
+/// The maximum number of files and directories in a backup.
+pub(crate) const BACKUP_ENTRIES_MAX: usize = 100_000;
+
+/// The most that is read of an archive: the files, and 6 KiB each for headers, path and padding.
+pub(crate) const ARCHIVE_BYTES_MAX: u64 = (BACKUP_BYTES_MAX + BACKUP_ENTRIES_MAX * 6144) as u64;
+
+const _: () = assert!(CREDENTIALS_FILE_BYTES_MAX as u64 <= BACKUP_FILE_BYTES_MAX);
+// A child sends a file in base64.
+const _: () = assert!(BACKUP_FILE_BYTES_MAX * 3 / 2 <= CHILD_ANSWER_BYTES_MAX);
 const _: () = assert!(SERVICES_MAX * PORTS_PER_SERVICE_MAX < TORRC_OPTIONS_MAX);
 const _: () = assert!(TORRC_DEPTH_MAX <= TORRC_FILES_MAX && TORRC_FILES_MAX <= TORRC_ENTRIES_MAX);

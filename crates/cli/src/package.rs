@@ -11,12 +11,22 @@ use crate::service_user::ServiceUser;
 /// The configuration that `rustbalance.service` runs.
 pub(crate) const PACKAGE_FILE: &str = "/etc/rustbalance/rustbalance.toml";
 
+/// The file from which the package makes that configuration.
+pub(crate) const PACKAGE_TEMPLATE: &str = "/usr/share/rustbalance/rustbalance.toml";
+
 /// The services of that configuration as the package has it.
 const PACKAGE_SERVICES: &str = "[{ name = 'main', port = [{ virtual = 80, hello = true }] }]";
 
 /// Whether a file's `services` are still the package's, which a command may replace.
 pub(crate) fn is_built_in_page(services: &toml::Value) -> bool {
     PACKAGE_SERVICES.parse::<toml::Value>().is_ok_and(|package| package == *services)
+}
+
+/// Whether a configuration has the package's services, and no other setting.
+pub(crate) fn is_untouched(text: &[u8]) -> bool {
+    let table = str::from_utf8(text).ok().and_then(|text| text.parse::<toml::Table>().ok());
+    table
+        .is_some_and(|table| table.len() == 1 && table.get("service").is_some_and(is_built_in_page))
 }
 
 /// Loads `text` as the unit that runs `file` would, if the file had that text.
@@ -61,11 +71,15 @@ pub(crate) fn with_unit_state_dir(
 
 /// Returns the state directory with which the template unit runs `file`, if it exists.
 pub(crate) fn template_state_dir(file: &Path) -> Option<PathBuf> {
+    instance_state_dir(file).filter(|directory| directory.exists())
+}
+
+/// As [`template_state_dir`], whether or not the directory exists.
+pub(crate) fn instance_state_dir(file: &Path) -> Option<PathBuf> {
     let file = std::path::absolute(file).ok()?;
     let package = Path::new(PACKAGE_FILE);
     let directory = PathBuf::from(format!("{SYSTEM_STATE_DIR}-{}", file.file_stem()?.display()));
-    (file != package && file.parent() == package.parent() && directory.exists())
-        .then_some(directory)
+    (file != package && file.parent() == package.parent()).then_some(directory)
 }
 
 fn is_root_beside_service() -> bool {

@@ -26,7 +26,7 @@ use rustbalance_types::state_dir::{SYSTEM_STATE_DIR, StateDir, StateDirError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use self::child_input::ChildInput;
+pub(crate) use self::child_input::ChildInput;
 use crate::errors::Context as _;
 use crate::limits::{CHILD_ANSWER_BYTES_MAX, PATH_LINKS_MAX};
 use crate::process;
@@ -97,6 +97,39 @@ impl ServiceUser {
         find().unwrap_or(ServiceUser::Current)
     }
 
+    /// Returns the user who could redirect `path`, which exists and may lie anywhere. The user of
+    /// `state_dir` comes before any other, and also stands for those who share a directory.
+    ///
+    /// # Errors
+    /// For root: the path is missing, or several other users control it.
+    pub(crate) fn in_control_of(path: &Path, state_dir: &Path) -> anyhow::Result<ServiceUser> {
+        if !geteuid().is_root() {
+            return Ok(ServiceUser::Current);
+        }
+        let owners = path_owners(path)?;
+        if let Ok(service @ ServiceUser::Other { uid, .. }) = ServiceUser::of(state_dir) {
+            // In a sticky directory, nobody can replace another user's file.
+            let is_shared = |step: &Path| {
+                step.metadata().is_ok_and(|found| {
+                    found.is_dir() && found.mode() & 0o022 != 0 && found.mode() & 0o1000 == 0
+                })
+            };
+            if owners.contains(&uid.as_raw())
+                || path.ancestors().any(is_shared)
+                || path.canonicalize()?.ancestors().any(is_shared)
+            {
+                return Ok(service);
+            }
+        }
+        ensure!(owners.len() <= 1, "several users control it; run this as the service's user");
+        let Some(uid) = owners.first().copied().map(Uid::from_raw) else {
+            return Ok(ServiceUser::Current);
+        };
+        let user = User::from_uid(uid).ok().flatten();
+        let gid = user.map_or(Gid::from_raw(NO_GROUP), |user| user.gid);
+        Ok(ServiceUser::Other { uid, gid, state_dir: state_dir.to_owned() })
+    }
+
     /// Makes this process that user, with the groups that systemd gives it. There is no way back.
     pub(crate) fn enter(&self) -> anyhow::Result<()> {
         let ServiceUser::Other { uid, gid, ref state_dir } = *self else { return Ok(()) };
@@ -138,7 +171,7 @@ impl ServiceUser {
         };
         drop(writer);
         let answer: serde_json::Result<Result<T, String>> =
-            serde_json::from_reader(reader.take(CHILD_ANSWER_BYTES_MAX));
+            serde_json::from_reader(io::BufReader::new(reader.take(CHILD_ANSWER_BYTES_MAX)));
         let end = waitpid(child, None);
         match answer {
             Ok(result) => result.map_err(anyhow::Error::msg),

@@ -3,7 +3,7 @@
 //! Programs that embed RustBalance see this type's fields and public methods. What only the other
 //! crates need is therefore a free function.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use rustbalance_onion::config::{DefenceSettings, SingleOnion};
@@ -70,6 +70,8 @@ pub struct FullConfig {
     pub log: LogConfig,
     /// Settings that are allowed but suspicious, one sentence each. Show them to the operator.
     pub warnings: Vec<String>,
+    /// Each path that the file names, after its key.
+    pub(crate) paths: Vec<(String, PathBuf)>,
 }
 
 impl FullConfig {
@@ -117,6 +119,15 @@ pub fn trust_group(config: &FullConfig) {
     if let Some(group) = config.trusted_group {
         rustbalance_types::trusted_group::set(group);
     }
+}
+
+/// Returns the files and directories that the configuration names for the process to read, without
+/// the state directory and the secret of `[vault] unlock`. A backup takes them. The path of a new
+/// key is among them, unless that key is listed here.
+pub fn input_paths(config: &FullConfig) -> impl Iterator<Item = &Path> {
+    const OTHER_KEYS: [&str; 4] = ["state_dir", "binary", "cookie_file", "hostname_file"];
+    let is_input = |key: &str| !OTHER_KEYS.contains(&key.rsplit('.').next().unwrap_or(key));
+    config.paths.iter().filter(move |(key, _)| is_input(key)).map(|(_, path)| path.as_path())
 }
 
 #[cfg(test)]

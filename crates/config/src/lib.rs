@@ -52,7 +52,7 @@ pub use self::checked::{
     Overrides, check_added, check_ports, from_backends, password_problems, with_overrides,
 };
 pub use self::daemon_links::{ProxyMissing, link_restriction, torrc_lines};
-pub use self::full::{FullConfig, trust_group};
+pub use self::full::{FullConfig, input_paths, trust_group};
 pub use self::problem::{ConfigError, Problem};
 pub use self::service::{LinkRoute, ServiceConfig};
 pub use self::settings::{

@@ -24,6 +24,7 @@ pub mod authorized_clients;
 pub mod certificate_request;
 pub mod client_keys;
 pub mod config;
+pub mod contents;
 pub mod control_port;
 mod counter;
 mod credentials;

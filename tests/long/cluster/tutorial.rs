@@ -76,7 +76,8 @@ fn restore_backup(lab: &Lab, lost: Vec<Container>, onion: &str) {
     let backup = std::fs::read(lost[0].path("backup.tar")).expect("the tutorial has made it");
     drop(lost);
     let mut machines = [Container::new("a").expect("the name is free again")];
-    install(lab, &mut machines[0], 1);
+    // The backup has the lab's tables.
+    machines[0].boot(lab);
     kit::write(machines[0].path("backup.tar"), backup);
     type_commands(&recipe("docs/runbooks/lost-node.md", "When all nodes are lost", &[]), &machines);
     wait_for_all(&machines, "serve", |status| status["services"][0]["state"] == "ready");

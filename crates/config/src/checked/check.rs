@@ -108,6 +108,7 @@ pub(super) fn check(
         control,
         log,
         warnings: checker.warnings,
+        paths: checker.paths,
     };
     for mut service in services? {
         config.share_with(&mut service);

@@ -27,12 +27,14 @@ pub(super) struct Checker<'a> {
     pub warnings: Vec<String>,
     /// Whether this machine serves clients. If it does, every service needs a port.
     pub serves_clients: bool,
+    /// Each path that [`Checker::path`] has resolved, after its key.
+    pub paths: Vec<(String, PathBuf)>,
 }
 
 impl<'a> Checker<'a> {
     /// Creates a checker that appends to `problems`, for a machine that serves clients.
     pub(super) fn new(base: PathBuf, problems: &'a mut Vec<Problem>) -> Checker<'a> {
-        Checker { base, problems, warnings: Vec::new(), serves_clients: true }
+        Checker { base, problems, warnings: Vec::new(), serves_clients: true, paths: Vec::new() }
     }
 
     /// Returns a key's number. If the number is outside `range`, records a problem and returns the
@@ -156,7 +158,9 @@ impl<'a> Checker<'a> {
         if entry.value.contains(char::is_control) {
             self.problems.push(entry.problem("the path has a control character", "remove it"));
         }
-        self.base.join(&entry.value)
+        let path = self.base.join(&entry.value);
+        self.paths.push((entry.key.clone(), path.clone()));
+        path
     }
 }
 

@@ -57,6 +57,7 @@ pub fn from_backends(backends: &[BackendAddress], hello: bool) -> FullConfig {
         control: ControlConfig::default(),
         log: LogConfig::default(),
         warnings: Vec::new(),
+        paths: Vec::new(),
     }
 }
 
