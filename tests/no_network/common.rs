@@ -16,6 +16,12 @@ pub(crate) const DOCTOR: &str = "doctor --config rustbalance.toml";
 /// The configuration that the package installs.
 pub(crate) const PACKAGE: &str = include_str!("../../packaging/debian/rustbalance.toml");
 
+/// The seed of RFC 8032, section 7.1, test 1.
+pub(crate) const SEED: [u8; 32] = [
+    0x9d, 0x61, 0xb1, 0x9d, 0xef, 0xfd, 0x5a, 0x60, 0xba, 0x84, 0x4a, 0xf4, 0x92, 0xec, 0x2c, 0xc4,
+    0x44, 0x49, 0xc5, 0x69, 0x7b, 0x32, 0x69, 0x19, 0x70, 0x3b, 0xac, 0x03, 0x1c, 0xae, 0x7f, 0x60,
+];
+
 /// The address of the first key of RFC 8032.
 pub(crate) const ONION: &str = "25njqamcweflpvkl73j4szahhihoc4xt3ktcgjnpaingr5yhkenl5sid.onion";
 pub(crate) const OTHER_ONION: &str =

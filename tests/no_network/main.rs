@@ -33,3 +33,4 @@ mod starting;
 mod stored;
 mod torrc;
 mod tuning;
+mod walk;
