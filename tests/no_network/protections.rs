@@ -2,7 +2,7 @@
 
 use std::net::TcpListener;
 
-use kit::{Config, Json as _, Process, assert_has, assert_lacks};
+use kit::{Config, Json as _, Process, Program, assert_has, assert_lacks};
 use support::seccomp::without_connections;
 
 use crate::common::{RECIPIENT, assert_no_start, configured, hello, listener, service, stop};
@@ -193,12 +193,43 @@ fn a_start_withholds_only_the_service_concerned_and_traps_no_reload_or_upgrade()
     let answer = reload(&process, renamed().set("log.level", "debug"));
     assert_has(&answer.out, &["applied: [log] level"]);
     answer.fails(1, &["\"store\" is withheld"]);
-    process.take_over();
+    // Without a Tor network, an upgrade gets no further than this.
+    let upgrade = Program::start(&mut place.command("run --take-over --config rustbalance.toml"));
+    process.wait_for_log("a new process starts, to take over", 90);
+    drop(upgrade);
+    process
+        .wait_until("the upgrade is given up", 90, || process.run("reload").out.contains("read"));
     assert_withheld();
 
     reload(&process, hello().with(service("store", "key = 'state/shop.key'"))).ok();
     let status = process.status();
     assert!(status["withheld"].list().is_empty() && status["services"][1]["onion"] == onion);
+}
+
+#[test]
+fn a_key_that_was_left_behind_does_not_replace_an_address() {
+    let place = configured(hello());
+    stop(&Process::start(&place));
+    let onion = place.new_key("imported.key");
+    stop(&hello().service("key = 'imported.key'").start_offline_in(&place));
+    // The package's configuration is back, as after a purge.
+    place.configure(hello());
+    let said = assert_no_start(&place, &["an address that had ended"]);
+    let line = said.split('`').nth(1).expect("the refusal advises a line");
+    assert_eq!(hello().service(line).start_offline_in(&place).main()["onion"], onion);
+}
+
+#[test]
+fn a_list_of_clients_has_its_services_name_at_once_after_a_change_of_key() {
+    let process = private().start_offline();
+    process.ask("client add bob");
+    process.place.new_key("other.key");
+    reload(&process, private().service("key = 'other.key'")).ok();
+    process.ask("client add alice");
+    assert_has(&process.place.read("state/clients-main.json"), &["alice"]);
+    reload(&process, private().service("key = 'state/main.key'")).ok();
+    assert_lacks(&process.ask("client list"), &["alice"]);
+    assert_has(&process.ask("client list"), &["bob"]);
 }
 
 #[test]

@@ -117,8 +117,14 @@ fn enter(target: &Target, command: &ClusterCommand, confirmation: &str) -> ExitC
 
 /// Runs `cluster leave`.
 fn run_leave(target: &Target) -> ExitCode {
+    let is_member = || {
+        let status = socket(target).ok().and_then(|socket| client::status(&socket).ok())?;
+        Some(status.cluster?.id.is_some())
+    };
+    let was_member = is_member();
     let code = send(target, &ClusterCommand::Leave, "this node has left its cluster\n");
-    if code != ExitCode::SUCCESS {
+    // A node may have left although a later part of the command has failed.
+    if code != ExitCode::SUCCESS && (was_member, is_member()) != (Some(true), Some(false)) {
         return code;
     }
     print_stdout(
@@ -126,7 +132,8 @@ fn run_leave(target: &Target) -> ExitCode {
          `rustbalance cluster join` a new ticket. If no other node is left, `rustbalance cluster \
          init` serves the address from here; locked keys then need `rustbalance vault unlock`.\n",
     );
-    finish(setup::disable_unit(target))
+    let disabled = finish(setup::disable_unit(target));
+    if code == ExitCode::SUCCESS { disabled } else { code }
 }
 
 /// Whether the running process is in a cluster in which `node` is neither a node's name nor its

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use crate::args::Target;
 use crate::errors::Context as _;
-use crate::output::{TextTable, finish, json, show, with_socket};
+use crate::output::{StandardStream, TextTable, finish, json, show, with_socket};
 use crate::{key, limits, secret_output};
 
 /// Arguments of `service`.
@@ -178,11 +178,12 @@ fn print_added(added: &ListedService, as_json: bool) -> Result<()> {
     if added.key.is_some() {
         secret_output::make_private();
     }
+    // Not `Stdout`, which would hide the loss of a key that is printed only once.
     let mut out = std::io::stdout().lock();
     if as_json {
-        write!(out, "{}", json(added))?;
+        out.write_all(&StandardStream::Output.filter(json(added).as_bytes()))?;
     } else {
-        writeln!(out, "{}", added.onion)?;
+        out.write_all(&StandardStream::Output.filter(format!("{}\n", added.onion).as_bytes()))?;
         if let Some(key) = &added.key {
             writeln!(out, "{}", key.expose())?;
             eprintln!("{} is added. Its key is printed once; --key reads this output.", added.name);

@@ -25,9 +25,9 @@ pub(super) fn join(_: &str, _: &JoinArgs, _: &Target) -> anyhow::Result<FullStat
     bail!(REFUSAL)
 }
 
-/// Refuses.
+/// Does nothing: this build knows no unit.
 pub(super) fn disable_unit(_: &Target) -> anyhow::Result<()> {
-    bail!("the systemd unit was not disabled: {REFUSAL}")
+    Ok(())
 }
 
 /// Does nothing: this build knows no unit.

@@ -16,7 +16,7 @@ pub(crate) enum StandardStream {
 
 impl StandardStream {
     /// Returns the bytes to write in place of `bytes`.
-    pub(super) fn filter(self, bytes: &[u8]) -> Cow<'_, [u8]> {
+    pub(crate) fn filter(self, bytes: &[u8]) -> Cow<'_, [u8]> {
         let is_log = self.is_log();
         if self == StandardStream::Output && !is_log && !io::stdout().is_terminal() {
             return Cow::Borrowed(bytes);
@@ -30,10 +30,11 @@ impl StandardStream {
     pub(crate) fn is_log(self) -> bool {
         let is_set = |variable: &str| std::env::var_os(variable).is_some();
         // apt copies even a terminal into its log. systemd gives `MAINPID` to a unit's further
-        // commands, such as `ExecReload=`, whose output may go to a file.
-        let is_error_logged =
-            is_set("DPKG_MAINTSCRIPT_NAME") || is_set("MAINPID") && !io::stderr().is_terminal();
-        self.is_journal() || is_error_logged && self.file() == StandardStream::Error.file()
+        // commands, such as `ExecReload=`, whose errors may go to a file.
+        let is_dpkg =
+            is_set("DPKG_MAINTSCRIPT_NAME") && self.file() == StandardStream::Error.file();
+        let is_unit = is_set("MAINPID") && self == StandardStream::Error;
+        self.is_journal() || is_dpkg || is_unit && !io::stderr().is_terminal()
     }
 
     /// Whether the stream is connected to the journal (`$JOURNAL_STREAM` in systemd.exec(5)).

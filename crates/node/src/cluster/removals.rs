@@ -67,8 +67,10 @@ impl LocalNode {
         let keys = rustbalance_cluster::blocking::run(lock).await;
         let keys = keys.unwrap_or_else(|error| Err(error.to_string()));
         let effect = "this node has left its cluster";
-        let mut lines = Vec::from_iter(judge(effect, nodes)?);
-        lines.extend(keys.map_err(ClusterCommandError::NotLocked)?);
+        let keys = keys.map_err(ClusterCommandError::NotLocked)?;
+        let with_keys = [effect.to_owned(), keys.join("; ")].join("; ");
+        let judged = judge(if keys.is_empty() { effect } else { &with_keys }, nodes)?;
+        let lines = Vec::from_iter(judged.into_iter().chain(keys));
         Ok((!lines.is_empty()).then(|| format!("{effect}\nwarning: {}", lines.join("\nwarning: "))))
     }
 }

@@ -17,7 +17,7 @@ pub(super) fn seal(
 pub(super) fn command(vault: &Vault, command: VaultCommand) -> Result<VaultAnswer, AdminError> {
     let mut answer = VaultAnswer::default();
     match command {
-        VaultCommand::Lock { all } => answer.services = vault.lock(all)?,
+        VaultCommand::Lock { all } => answer.services = vault.lock(all, vault.added_keys())?,
         VaultCommand::Unlock { passphrase } => match vault.unlock(parse(passphrase)?.as_ref()) {
             Err(VaultError::WantsPassphrase(_)) => answer.wants_passphrase = true,
             // The command may be repeated.
@@ -26,7 +26,7 @@ pub(super) fn command(vault: &Vault, command: VaultCommand) -> Result<VaultAnswe
             }
             opened => answer.services = opened?,
         },
-        VaultCommand::Wipe => answer.files = vault.wipe()?,
+        VaultCommand::Wipe => answer.files = vault.wipe(vault.added_keys())?,
     }
     Ok(answer)
 }

@@ -247,6 +247,7 @@ fn change_services(
     }
     registry.add(new_generations);
     if change_lock.allows(ChangeKind::Removal) {
+        registry.name_client_lists();
         registry.erase_unused_points();
     }
     changes.removed.dedup();

@@ -19,7 +19,7 @@ use crate::memory::{Memory, MemoryBudget};
 use crate::network::link_ports;
 use crate::network::stacks::Stacks;
 use crate::services::registry::{Common, KeyedService, MakeError, ServiceRegistry};
-use crate::services::served::files;
+use crate::services::served::files::{FileGroup, name_after_services};
 use crate::services::served::recorder::Recorder;
 use crate::traffic::listeners::Listeners;
 use crate::turbo::Turbo;
@@ -165,9 +165,12 @@ pub(crate) fn prepare(
     }
     daemons::make_directories(state_dir.path(), 1..=resources.daemons.instances)
         .map_err(|text| start_error(StartError::Daemons(text)))?;
-    for KeyedService { config, keys } in wanted.keyed.iter().filter(|_| predecessor.is_none()) {
-        let onion = keys.onion_address().to_string();
-        files::name_after_service(state_dir.path(), &config.settings.name, &onion);
+    if predecessor.is_none() {
+        let onions =
+            Vec::from_iter(wanted.keyed.iter().map(|one| one.keys.onion_address().to_string()));
+        let names = wanted.keyed.iter().map(|one| one.config.settings.name.as_str());
+        let services = names.zip(onions.iter().map(String::as_str));
+        name_after_services(FileGroup::Publisher, state_dir.path(), services);
     }
     let machine =
         predecessor.map_or_else(LifecycleMachine::new, |_| LifecycleMachine::taking_over());
@@ -209,6 +212,7 @@ pub(crate) fn start_data_cores(process: &ProcessContext) -> Result<(), StartErro
     if process.lifecycle.state().owns_state_dir() {
         components.listeners.set(&process.config.listens)?;
         components.recorder.write_or_warn();
+        components.registry.name_client_lists();
         components.registry.erase_unused_points();
         components.added.erase_unused_files();
     }

@@ -11,8 +11,8 @@ use super::state_files::full_disk_warning;
 use super::{KEY, Lasts, STATE_DIR, StartProblem};
 use crate::keys::vault::{address_of, source};
 use crate::services::clients;
-use crate::services::served::ServedAddresses;
 use crate::services::served::compare::{Comparison, RunningServices, compare};
+use crate::services::served::{ServedAddresses, Stems};
 
 /// The keys of a configuration, and the services that must not be served with them.
 pub(crate) struct CheckedKeys {
@@ -73,10 +73,13 @@ pub(crate) fn check_keys(
             problems.push(StartProblem { what: KEY, text, lasts });
         };
         let withheld = comparison.withheld.iter().find(|withheld| withheld.name == *name);
+        let onion = onion_of(config, service, found.as_ref().ok().and_then(Option::as_ref));
         let is_allowed = match may_withhold {
             MayWithhold::None(_) => false,
             MayWithhold::AllButOne => serves_any,
-            MayWithhold::AsBefore(running) => serves_any && running.withholds(name),
+            MayWithhold::AsBefore(running) => {
+                serves_any && running.withholds(name, onion.as_deref())
+            }
         };
         match (found, withheld) {
             (Ok(_) | Err(KeyError::Missing { .. }), Some(_)) if is_allowed => {}
@@ -89,10 +92,8 @@ pub(crate) fn check_keys(
                     let text = format!("the disk is full, so {} cannot be made", path.display());
                     fail(Lasts::ForNow, text + "; make room");
                 }
-                let texts = own_problems(config, &served, service, found.as_ref());
-                let shared = found.as_ref().and_then(|found| {
-                    service_by_address.insert(address_of(config, service, found)?, name)
-                });
+                let texts = own_problems(config, &served, service, onion.as_deref());
+                let shared = onion.and_then(|onion| service_by_address.insert(onion, name));
                 let shared = shared.map(|other| {
                     format!(
                         "its key is the one of service {other:?}; give each service a key of its \
@@ -106,21 +107,15 @@ pub(crate) fn check_keys(
     if problems.is_empty() { Ok(CheckedKeys { keys, comparison }) } else { Err(problems) }
 }
 
-/// Returns the stem of the files that a service has in the state directory.
-pub(super) fn stem(config: &FullConfig, served: &ServedAddresses, of: &ServiceConfig) -> String {
+/// Returns the stems of the files that a service has in the state directory.
+pub(super) fn stems(config: &FullConfig, served: &ServedAddresses, of: &ServiceConfig) -> Stems {
     let found = load(config, of, &Unlocker::closed()).ok().flatten();
-    stem_of(config, served, of, found.as_ref())
+    let onion = onion_of(config, of, found.as_ref()).unwrap_or_default();
+    served.stems(&config.state_dir, &of.settings.name, &onion)
 }
 
-fn stem_of(
-    config: &FullConfig,
-    served: &ServedAddresses,
-    service: &ServiceConfig,
-    found: Option<&Found>,
-) -> String {
-    let address = found.and_then(|found| address_of(config, service, found));
-    let onion = address.map(|address| address.to_string()).unwrap_or_default();
-    served.stem(&config.state_dir, &service.settings.name, &onion)
+fn onion_of(config: &FullConfig, service: &ServiceConfig, found: Option<&Found>) -> Option<String> {
+    Some(address_of(config, service, found?)?.to_string())
 }
 
 fn load(
@@ -139,11 +134,11 @@ fn own_problems(
     config: &FullConfig,
     served: &ServedAddresses,
     service: &ServiceConfig,
-    found: Option<&Found>,
+    onion: Option<&str>,
 ) -> Vec<String> {
-    let mut problems = clients::problems(config, service, &stem_of(config, served, service, found));
-    let address = found.and_then(|found| address_of(config, service, found));
-    if service.settings.remotes.iter().any(|remote| Some(remote.address) == address) {
+    let stems = served.stems(&config.state_dir, &service.settings.name, onion.unwrap_or_default());
+    let mut problems = clients::problems(config, service, &stems.clients);
+    if service.settings.remotes.iter().any(|remote| Some(&*remote.address.to_string()) == onion) {
         let text = "a [[service.remote]] has the address of the service itself; name the \
                     instance's own, from the file hostname of its HiddenServiceDir";
         problems.push(text.to_owned());

@@ -42,7 +42,7 @@ impl FileProblems {
         // The check of the keys reports a record that cannot be read.
         let served = ServedAddresses::load(state_dir).unwrap_or_default();
         for service in &config.services {
-            let stem = super::keys::stem(config, &served, service);
+            let stem = super::keys::stems(config, &served, service).publisher;
             problems.check_service(config, &service.settings.name, &stem);
         }
         #[cfg(feature = "cluster")]

@@ -39,10 +39,11 @@ impl Running {
     ///
     /// # Errors
     /// [`ErrorKind::Key`] if a key is not sealed; the message names it, and the sealed keys are
-    /// locked. [`ErrorKind::Busy`] in an upgrade.
+    /// locked. The services that the program has added keep their keys, which is no error.
+    /// [`ErrorKind::Busy`] in an upgrade.
     /// [`ErrorKind::StateDir`] means that the keys are locked, but a file could not be removed.
     pub fn lock_keys(&self, all: bool) -> Result<Vec<String>, Error> {
-        Ok(self.components.vault.lock(all).map_err(AdminError::from)?)
+        Ok(self.components.vault.lock(all, Vec::new()).map_err(AdminError::from)?)
     }
 
     /// Open the locked keys with `passphrase`, or else as `[vault] unlock` says. Returns the names
@@ -62,7 +63,7 @@ impl Running {
     /// As [`Running::lock_keys`]. A plain key is never deleted. If a file is left, all other
     /// sealed files are deleted.
     pub fn wipe_keys(&self) -> Result<Vec<PathBuf>, Error> {
-        Ok(self.components.vault.wipe().map_err(AdminError::from)?)
+        Ok(self.components.vault.wipe(Vec::new()).map_err(AdminError::from)?)
     }
 
     /// As [`Running::lock_keys`], on every node of the cluster.

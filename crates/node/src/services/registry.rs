@@ -9,6 +9,7 @@
 //! time. [`ServiceRegistry::add`] puts services of both kinds into the registry.
 
 mod counting;
+mod files;
 #[cfg(test)]
 pub(crate) mod testing;
 
@@ -43,7 +44,7 @@ use self::counting::EndedCounts;
 use crate::list_tasks::for_each;
 use crate::run_command::RunCommand;
 use crate::services::counts::SwapRecord;
-use crate::services::served::{self, Inherited};
+use crate::services::served::{self, Inherited, Stems};
 use crate::services::test_circuits::TestCircuits;
 
 /// The state that all services share.
@@ -117,8 +118,8 @@ pub struct ServiceShared {
     /// The directory of the service's files: the state directory, unless the service was added at
     /// run time.
     pub directory: PathBuf,
-    /// The stem of those files' [names](served::files). All generations of one address share it.
-    pub(crate) stem: String,
+    /// The stems of those files' names. Written by [`ServiceRegistry::name_client_lists`].
+    pub(crate) stems: Mutex<Stems>,
     mask: FileMask,
     /// Set when a controller removes the service. It then refuses new streams, and its open streams
     /// have no time limit.
@@ -166,13 +167,12 @@ impl ServiceShared {
         settings.single_onion = common.is_single_onion.then(|| configured.unwrap_or_default());
         let settings = settings.clone();
         let older = replaces.last();
-        let Inherited { stem, taken_out, warning } = if is_added {
+        let Inherited { stems, taken_out, warning } = if is_added {
             served::begin_added(&common.state_dir, &config, &onion)
         } else {
-            served::begin(&directory, &config, &onion, older.map(|older| &*older.stem))
-                .map_err(MakeError::Withheld)?
+            served::begin(&directory, &config, &onion).map_err(MakeError::Withheld)?
         };
-        let revisions = Revisions::load(&revisions_file(&directory, &stem), mask)?;
+        let revisions = Revisions::load(&revisions_file(&directory, &stems.publisher), mask)?;
         let proxy = match older {
             // Reuse the older generation's proxy, with its state of backends and circuits. The
             // caller calls `reconfigure` once nothing can fail any more.
@@ -212,7 +212,7 @@ impl ServiceShared {
             onion,
             is_added,
             directory,
-            stem,
+            stems: Mutex::new(stems),
             mask,
             finishes_streams: Arc::default(),
             intro_instances,
@@ -527,8 +527,9 @@ impl ServiceRegistry {
     /// adding it again. Blocks.
     pub(crate) fn configure_clients(&self, service: &Arc<ServiceShared>) {
         let newest = self.generations(&service.onion).pop().unwrap_or_else(|| Arc::clone(service));
-        let ServiceShared { directory, stem, .. } = &**service;
-        if let Err(error) = service.service.configure_clients(&newest.service, directory, stem) {
+        let stem = service.stems.lock().clients.clone();
+        let result = service.service.configure_clients(&newest.service, &service.directory, &stem);
+        if let Err(error) = result {
             tracing::error!(service = service.name(), "{error}");
         }
     }
@@ -565,23 +566,6 @@ impl ServiceRegistry {
             }
             !services.is_empty()
         });
-    }
-
-    /// Close the introduction points of removed services, and erase the stored introduction points
-    /// of all addresses that are no longer served. Call it only when this process owns the state
-    /// directory. Blocks.
-    pub(crate) fn erase_unused_points(&self) {
-        let served: Vec<String> =
-            self.configured().iter().map(|shared| shared.onion.clone()).collect();
-        let mut erased = Ok(());
-        for removed in self.all_configured().iter().filter(|shared| !served.contains(&shared.onion))
-        {
-            erased = erased.and(removed.service.end_points());
-        }
-        let unused = rustbalance_onion::erase_unused_points(&self.common.state_dir, &served);
-        if let Err(error) = erased.and(unused) {
-            tracing::warn!("cannot erase the introduction points of a removed service: {error}");
-        }
     }
 
     /// Call `make_task` for each service when it enters the registry, and run the returned future.

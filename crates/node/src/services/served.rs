@@ -17,13 +17,14 @@ pub(crate) mod recorder;
 mod stored;
 
 use std::collections::BTreeMap;
-use std::io;
 use std::path::{Path, PathBuf};
 
 use rustbalance_config::{LinkRoute, ServiceConfig};
 use rustbalance_proxy::status::TakenOutBackend;
 use rustbalance_types::sync::Mutex;
 use serde::{Deserialize, Serialize};
+
+use self::files::FileGroup;
 
 /// The warning for an anonymous service whose address was once served in single onion mode.
 const REVEALED: &str = "not anonymous: this address was served in single onion mode, so its \
@@ -56,7 +57,7 @@ struct AddressRecord {
     private: Option<String>,
     /// The route of its links that has hidden the machine best.
     route: LinkRoute,
-    /// The stem of its [`files`]. A release up to 0.6.0 named them after the service.
+    /// The stem of its publisher's [`files`]. A release up to 0.6.0 named them after the service.
     stem: Option<String>,
     /// `None` if only a release up to 0.6.0 has served it.
     last: Option<LastServed>,
@@ -92,52 +93,50 @@ pub(crate) struct ServedAddresses {
 /// What the record of its address means for a service that begins.
 #[derive(Default)]
 pub(crate) struct Inherited {
-    /// The stem of the address's [`files`].
-    pub(crate) stem: String,
+    pub(crate) stems: Stems,
     /// The backends that the operator has taken out.
     pub(crate) taken_out: Vec<TakenOutBackend>,
     /// A warning for the status, if an earlier start may have revealed the address's location.
     pub(crate) warning: Option<&'static str>,
 }
 
+/// The stems of an address's [`files`].
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Stems {
+    pub(crate) clients: String,
+    pub(crate) publisher: String,
+}
+
 impl ServedAddresses {
-    /// Changes the records on the disk. Writes only if `change` has made a difference.
-    fn update(
-        state_dir: &Path,
-        change: impl FnOnce(&mut ServedAddresses) -> io::Result<()>,
-    ) -> io::Result<()> {
-        let _one_at_a_time = WRITING.lock();
-        let before = ServedAddresses::load(state_dir).map_err(io::Error::other)?;
-        let mut served = before.clone();
-        change(&mut served)?;
-        if served == before { Ok(()) } else { served.store(state_dir) }
+    /// Returns the stems of the address `onion`, which the service `name` serves.
+    pub(crate) fn stems(&self, state_dir: &Path, name: &str, onion: &str) -> Stems {
+        Stems {
+            clients: self.stem(FileGroup::Clients, state_dir, name, onion),
+            publisher: self.stem(FileGroup::Publisher, state_dir, name, onion),
+        }
     }
 
-    /// Adds the protections of `service` to the record of its address, whose files have `stem`.
+    /// Adds the protections of `service` to the record of its address.
     fn protect(
         &mut self,
-        state_dir: &Path,
         service: &ServiceConfig,
         onion: &str,
-        stem: &str,
-    ) -> io::Result<&mut AddressRecord> {
+        stems: Stems,
+    ) -> &mut AddressRecord {
         let mode = match service.settings.single_onion {
             Some(_) => ServedMode::SingleOnion,
             None => ServedMode::Anonymous,
         };
         let new = || AddressRecord { mode, ..AddressRecord::default() };
         let record = self.records.entry(onion.to_owned()).or_insert_with(new);
-        if let Some(earlier) = record.private.as_deref().filter(|earlier| *earlier != stem) {
-            files::copy_client_list(state_dir, earlier, stem)?;
-        }
-        if record.private.is_some() || service.settings.clients_directory.is_some() {
-            record.private = Some(stem.to_owned());
+        if service.settings.clients_directory.is_some() {
+            record.private.get_or_insert(stems.clients);
         }
         record.is_revealed |= record.mode == ServedMode::SingleOnion && record.mode != mode;
         record.mode = mode;
         record.route = record.route.max(service.link_route);
-        record.stem = Some(stem.to_owned());
-        Ok(record)
+        record.stem.get_or_insert(stems.publisher);
+        record
     }
 
     fn warning(&self, service: &ServiceConfig, onion: &str) -> Option<&'static str> {
@@ -157,18 +156,20 @@ pub(crate) fn begin(
     state_dir: &Path,
     service: &ServiceConfig,
     onion: &str,
-    running_stem: Option<&str>,
 ) -> Result<Inherited, String> {
+    let _one_at_a_time = WRITING.lock();
     let served = ServedAddresses::load(state_dir)?;
     if let Some(text) = compare::refusal(&served, state_dir, service, onion) {
         return Err(text);
     }
     let name = &service.settings.name;
-    let stem = running_stem.map_or_else(|| served.stem(state_dir, name, onion), str::to_owned);
-    let protect =
-        |served: &mut ServedAddresses| served.protect(state_dir, service, onion, &stem).map(drop);
-    if let Err(error) = ServedAddresses::update(state_dir, protect) {
-        tracing::warn!("cannot write {}: {error}", stored::path(state_dir).display());
+    let stems = served.stems(state_dir, name, onion);
+    let mut protected = served.clone();
+    protected.protect(service, onion, stems.clone());
+    if protected != served
+        && let Err(error) = protected.store(state_dir)
+    {
+        tracing::warn!("{error}");
     }
     let warning = served.warning(service, onion);
     if let Some(text) = warning {
@@ -176,14 +177,16 @@ pub(crate) fn begin(
     }
     let last = served.records.get(onion).and_then(|record| record.last.as_ref());
     let taken_out = last.map(|last| last.taken_out.clone()).unwrap_or_default();
-    Ok(Inherited { stem, taken_out, warning })
+    Ok(Inherited { stems, taken_out, warning })
 }
 
 /// As [`begin`], for a service that is added at run time. Its address must not reach the disk.
 pub(crate) fn begin_added(state_dir: &Path, service: &ServiceConfig, onion: &str) -> Inherited {
     let served = ServedAddresses::load(state_dir).unwrap_or_default();
     let warning = served.warning(service, onion);
-    Inherited { stem: service.settings.name.clone(), warning, ..Inherited::default() }
+    let name = &service.settings.name;
+    let stems = Stems { clients: name.clone(), publisher: name.clone() };
+    Inherited { stems, warning, ..Inherited::default() }
 }
 
 #[cfg(test)]

@@ -43,10 +43,14 @@ pub struct ClientList {
     /// The token in the marker of each file that this service has written, by client name.
     #[serde(default)]
     tokens: BTreeMap<String, String>,
+    /// The names in `tokens` whose files 0.6.0 has read, which admits them to every service. They
+    /// count as the operator's.
+    #[serde(default)]
+    adopted: BTreeSet<String>,
     /// The keys that a command or another node has removed, the oldest first. No file admits them.
     #[serde(default)]
     barred: Vec<ClientKey>,
-    /// Whether the list was stored with the three fields above. Release 0.6.0 drops them.
+    /// Whether the list was stored with the four fields above. Release 0.6.0 drops them.
     #[serde(default)]
     has_owners: bool,
 }
@@ -176,6 +180,7 @@ impl ClientList {
             let Some(name) = oldest.map(|(name, _)| name.clone()) else { return };
             self.entries.remove(&name);
             self.tokens.remove(&name);
+            self.adopted.remove(&name);
         }
     }
 }

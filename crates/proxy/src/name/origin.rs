@@ -82,14 +82,17 @@ pub(super) async fn trusted_addresses(host: &str, port: u16) -> io::Result<Vec<S
     let Ok(Ok((listed, search))) = blocking::spawn(read).await else {
         return Err(io::Error::other("cannot read the resolver's configuration"));
     };
-    let count = found.len();
+    let first = found.clone();
     found.retain(|address| ip::is_internal(address.ip()) || listed.contains(&address.ip()));
-    if found.len() == count {
+    if found == first {
         return Ok(found);
     }
     for name in search.trusted_names(host) {
-        // This answer replaces the first: a name server may give other addresses each time.
-        if let Ok(confirmed) = net::look_up(name, port).await {
+        // This answer replaces the first, since a name server may give other addresses each time.
+        // But an answer about some other host must not replace addresses that count.
+        if let Ok(confirmed) = net::look_up(name, port).await
+            && (found.is_empty() || confirmed.iter().any(|address| first.contains(address)))
+        {
             return Ok(confirmed);
         }
     }

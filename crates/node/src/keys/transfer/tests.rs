@@ -98,7 +98,7 @@ fn credentials_from_a_sealed_key_replace_plain_ones_and_stay_in_memory() {
     take(&keys, &credentials(&own, 30)).expect("a node with a plain key renews them");
     let renewed = keys.local_services().remove(0);
     assert!(file().len() < 100 && renewed.is_sealed && !renewed.needs_keys);
-    assert_eq!(keys.vault.lock(true).expect("they count as sealed"), ["shop"]);
+    assert_eq!(keys.vault.lock(true, Vec::new()).expect("they count as sealed"), ["shop"]);
     let late = keys.install(&credentials(&own, 30), &terms, &|| false);
     assert!(matches!(late, Err(NotTaken::Vault(_))), "{late:?}");
 }
@@ -128,7 +128,7 @@ fn a_locked_master_key_borrows_credentials_writes_none_and_drops_them_at_a_lock(
     assert_eq!(local().keys.until(), None, "the old process of an upgrade keeps none");
     take(&keys, &credentials(&own, 30)).expect("they are right");
     assert!(local().keys.until().is_some());
-    assert_eq!(keys.vault.lock(false).expect("the key counts as sealed"), ["shop"]);
+    assert_eq!(keys.vault.lock(false, Vec::new()).expect("the key counts as sealed"), ["shop"]);
     assert_eq!(local().keys.until(), None);
 }
 

@@ -49,7 +49,11 @@ impl Vault {
             locked => locked?,
         };
         let locked = locked.iter().map(|name| format!("service {name:?}: its keys are locked"));
-        Ok(locked.chain(self.open_plain_keys()).chain(self.unused_plain_keys()).collect())
+        Ok(locked
+            .chain(self.open_plain_keys(false))
+            .chain(self.added_keys())
+            .chain(self.unused_plain_keys())
+            .collect())
     }
 
     /// Carry out a cluster-wide command to lock keys (drop them from memory) or to wipe them (also
@@ -65,7 +69,7 @@ impl Vault {
         let unused = self.unused_plain_keys();
         self.has_unused_plain_keys.store(!unused.is_empty(), Ordering::Relaxed);
         let kept = if command == LockOrWipe::Wipe { self.stray_sealed_keys() } else { Vec::new() };
-        for line in [self.open_plain_keys(), unused, kept].concat() {
+        for line in [self.open_plain_keys(false), self.added_keys(), unused, kept].concat() {
             tracing::warn!("{line}");
         }
         match result {

@@ -37,25 +37,34 @@ impl Vault {
         is_mixed.then(|| MIXED_KEYS.to_owned())
     }
 
-    /// Returns a line for each running service whose keys cannot be locked.
-    pub(super) fn open_plain_keys(&self) -> Vec<String> {
+    /// Returns a line for each configured service whose keys cannot be locked.
+    pub(super) fn open_plain_keys(&self, is_wipe: bool) -> Vec<String> {
         let sources = self.sources.lock().clone();
         let unlock = if self.has_locked_file() { "rustbalance vault unlock && " } else { "" };
-        let mut services = self.registry.served();
-        services.retain(|shared| !self.is_sealed(shared) && !is_exempt(shared.name(), &sources));
-        let describe = |name: &str| match self.source(name) {
-            Some(source) => format!(
+        let mut services = self.registry.configured();
+        services.retain(|shared| !self.is_sealed(shared));
+        services.retain(|shared| is_wipe || !is_exempt(shared.name(), &sources));
+        let describe = |name: &str| {
+            Some(format!(
                 "service {name:?}: {} is NOT SEALED, and stays open and on the disk; run \
                  `{unlock}rustbalance vault seal`",
-                source.path().display()
-            ),
-            None => format!(
+                self.source(name)?.path().display()
+            ))
+        };
+        services.iter().filter_map(|shared| describe(shared.name())).collect()
+    }
+
+    /// Returns a line for each service that was added at run time. No lock reaches its key.
+    pub(crate) fn added_keys(&self) -> Vec<String> {
+        let describe = |name: &str| {
+            format!(
                 "service {name:?} was added at run time, and its key stays open until `rustbalance \
                  service remove {}`",
                 shell::word(name)
-            ),
+            )
         };
-        services.iter().map(|shared| describe(shared.name())).collect()
+        let services = self.registry.served();
+        services.iter().filter(|one| one.is_added).map(|one| describe(one.name())).collect()
     }
 
     /// Returns a line for each plain key file that no service is running with.

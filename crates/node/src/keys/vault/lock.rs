@@ -15,30 +15,29 @@ impl Vault {
     /// Drop from memory the keys that come from sealed files. Returns the locked services' names.
     ///
     /// `all` is the option `--all`, which stops publishing. It also drops the credentials of the
-    /// time periods that are published now, and removes all stored credentials.
+    /// time periods that are published now, and removes all stored credentials. `others` names
+    /// further keys that the caller knows to be left.
     ///
     /// # Errors
     /// [`VaultError::NothingSealed`], [`VaultError::HandingOver`]; with [`VaultError::Left`] and
     /// [`VaultError::Incomplete`] the sealed keys are locked despite the error.
-    pub fn lock(&self, all: bool) -> Result<Vec<String>, VaultError> {
+    pub fn lock(&self, all: bool, others: Vec<String>) -> Result<Vec<String>, VaultError> {
         let locked = self.notify_and_lock(all, &|| {
             self.observer.get().into_iter().for_each(|observer| observer.locked(false))
         });
         let describe = |name: &String| format!("{name}: locked");
-        self.conclude(locked, describe, Vec::new())
+        self.conclude(locked, describe, [self.open_plain_keys(false), others].concat())
     }
 
     /// Stores a lock or a wipe, and fails if it has not reached every key. `describe` words an item
-    /// of its `result`. `kept` names the sealed files that are left.
+    /// of its `result`. `left` names the keys that only this kind of command leaves.
     fn conclude<T>(
         &self,
         result: Result<Vec<T>, VaultError>,
         describe: impl Fn(&T) -> String,
-        kept: Vec<String>,
+        mut left: Vec<String>,
     ) -> Result<Vec<T>, VaultError> {
-        let mut left = self.open_plain_keys();
         left.extend(self.unused_plain_keys());
-        left.extend(kept);
         let done = match result {
             Err(VaultError::NothingSealed) if !left.is_empty() => {
                 return Err(VaultError::Incomplete { summary: "no key is sealed", lines: left });
@@ -131,12 +130,13 @@ impl Vault {
     /// # Errors
     /// [`VaultError`]; with [`VaultError::Left`] and [`VaultError::Incomplete`] all other sealed
     /// files were removed.
-    pub fn wipe(&self) -> Result<Vec<PathBuf>, VaultError> {
+    pub fn wipe(&self, others: Vec<String>) -> Result<Vec<PathBuf>, VaultError> {
         let removed = self.notify_and_wipe(&|| {
             self.observer.get().into_iter().for_each(|observer| observer.locked(true))
         });
         let describe = |path: &PathBuf| format!("removed {}", path.display());
-        self.conclude(removed, describe, self.stray_sealed_keys())
+        let left = [self.open_plain_keys(true), others, self.stray_sealed_keys()];
+        self.conclude(removed, describe, left.concat())
     }
 
     /// As [`Self::wipe`], but calls `notify` in place of the observer, before the keys are dropped.

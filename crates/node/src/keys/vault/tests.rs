@@ -66,13 +66,13 @@ fn of_two_services_the_sealed_one_is_locked_alone() {
         locked.map(|one| one.name().to_owned()).collect()
     };
     assert!(locked(&registry).is_empty());
-    assert_partial(vault.lock(false), "shut: locked");
+    assert_partial(vault.lock(false, Vec::new()), "shut: locked");
     assert_eq!(locked(&registry), ["shut"]);
     vault.unlock(None).expect_err("it needs a passphrase");
     assert_eq!(vault.unlock(Some(&passphrase())).expect("it is right"), ["shut"]);
     assert!(locked(&registry).is_empty());
     let sealed = directory.path().join("sealed.key");
-    assert_partial(vault.wipe(), &format!("removed {}", sealed.display()));
+    assert_partial(vault.wipe(Vec::new()), &format!("removed {}", sealed.display()));
     assert!(directory.path().join("open").exists(), "it is not sealed");
 }
 
@@ -93,11 +93,11 @@ fn credentials_are_kept_until_everything_is_locked() {
     assert!(!is_stored(), "the configuration wants none any more");
     vault.store_credentials(&service, &keys, Some(window));
 
-    assert_partial(vault.lock(false), "shut: locked");
+    assert_partial(vault.lock(false, Vec::new()), "shut: locked");
     let now = Arc::clone(&service.keys.borrow());
     let ServiceKeys::Locked(locked) = &*now else { panic!("it is open") };
     assert_eq!(locked.stored.as_ref().map(|stored| stored.window()), Some(window));
-    assert_partial(vault.lock(true), "shut: locked");
+    assert_partial(vault.lock(true, Vec::new()), "shut: locked");
     assert!(!is_stored());
     vault.store_credentials(&service, &keys, Some(window));
     assert!(!is_stored(), "the keys were locked meanwhile");
@@ -115,7 +115,7 @@ fn credentials_of_services_that_are_gone_are_removed() {
     let left = || names.map(|name| directory.path().join(name).exists());
     let (_, vault) = process(directory.path());
     assert_eq!(left(), [false, false, true, true], "the configuration knows one of them");
-    assert_partial(vault.lock(true), "shut: locked");
+    assert_partial(vault.lock(true, Vec::new()), "shut: locked");
     assert_eq!(left(), [false, false, false, true]);
 }
 
@@ -127,11 +127,11 @@ fn a_new_process_locks_and_wipes_nothing_until_the_old_one_has_ended() {
         ChangeKind::KeyLock => Err(ChangeError::HandingOver),
         _ => Ok(()),
     }));
-    assert!(matches!(vault.lock(false), Err(VaultError::HandingOver)));
-    assert!(matches!(vault.wipe(), Err(VaultError::HandingOver)));
+    assert!(matches!(vault.lock(false, Vec::new()), Err(VaultError::HandingOver)));
+    assert!(matches!(vault.wipe(Vec::new()), Err(VaultError::HandingOver)));
     assert!(directory.path().join("sealed.key").exists());
     vault.change_lock = Arc::new(ChangeLock::new(|_| Ok(())));
-    assert_partial(vault.lock(false), "shut: locked");
+    assert_partial(vault.lock(false, Vec::new()), "shut: locked");
 }
 
 #[test]
@@ -154,7 +154,7 @@ fn a_wipe_reaches_a_service_that_does_not_run_and_keeps_plain_and_stray_files() 
     for name in ["sealed.key", "former.key", "node.key"] {
         MasterKey::generate().create_new(&path(name)).expect("the file is new");
     }
-    let text = vault.wipe().expect_err("keys are left").to_string();
+    let text = vault.wipe(Vec::new()).expect_err("keys are left").to_string();
     for name in ["sealed.key", "former.key", "stray.key"] {
         assert!(path(name).exists() && text.contains(name), "{name}: {text}");
     }
@@ -174,7 +174,7 @@ fn an_unlock_names_the_service_with_another_passphrase_and_opens_the_rest() {
     let Ok(Found::Keys(keys)) = found else { panic!("{found:?}") };
     registry.add(vec![service_with_keys(&registry, keys, "second")]);
     vault.sources.lock().push(("second".to_owned(), source));
-    vault.lock(false).expect_err("one key is plain");
+    vault.lock(false, Vec::new()).expect_err("one key is plain");
 
     let text = vault.unlock(Some(&passphrase())).expect_err("one stays locked").to_string();
     assert!(text.contains("service \"second\"") && text.contains("shut: open"), "{text}");

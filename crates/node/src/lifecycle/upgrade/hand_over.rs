@@ -31,7 +31,7 @@ use crate::lifecycle::context::ProcessContext;
 use crate::lifecycle::machine::LifecycleMachine;
 use crate::lifecycle::steps::{HandOverAction, HandOverEvent, OfferFacts, OfferRefusal};
 use crate::services::added::ServiceDefinition;
-use crate::services::served::files::copy_counters_to_name;
+use crate::services::served::files::link_to_name;
 use crate::wiring::Components;
 
 /// Hands this process's services over to a new process.
@@ -225,7 +225,7 @@ impl HandOverHandler {
         cluster.stop_membership();
         for shared in serving(registry) {
             shared.service.permit.withhold(Reason::HandedOver, None);
-            copy_counters_to_name(&shared.directory, &shared.stem, shared.name());
+            link_to_name(&shared.directory, &shared.stems.lock().publisher, shared.name());
         }
     }
 

@@ -142,7 +142,8 @@ impl TakeOver {
     /// Reports the end of a step to the machine, and performs the resulting actions. Fails if this
     /// process has to give up.
     fn end_step(&self, step: StartStep, result: TakeOverResult) -> TakeOverResult {
-        let Components { added, listeners, recorder, registry, .. } = &self.process.components;
+        let Components { added, change_lock, listeners, recorder, registry, .. } =
+            &self.process.components;
         self.poll_old_exit();
         let outcome = if result.is_ok() { StepOutcome::Done } else { StepOutcome::Failed };
         let error = result.err().unwrap_or_default();
@@ -169,6 +170,9 @@ impl TakeOver {
                 StartAction::TakeOver => {
                     services.iter().for_each(|shared| shared.service.set_points_deferred(false));
                     recorder.write_or_warn();
+                    let no_change = change_lock.lock();
+                    registry.name_client_lists();
+                    drop(no_change);
                     registry.erase_unused_points();
                     added.erase_unused_files();
                     self.process.progress.send_modify(|progress| progress.takes_over = false);

@@ -7,7 +7,7 @@
 //! | its address went through a proxy or from source addresses | writes `direct_links = true` |
 //! | its address was anonymous, and single onion mode is on | lists it in `confirmed` |
 //! | its address was a cluster's, and `[cluster]` is gone | removes `cluster.json` |
-//! | its key is gone, or it has none while another address would end | names or makes a key |
+//! | its key is gone, or is new or left over while another address ends | names or makes a key |
 //! | its credentials are those of another address | renames it |
 //!
 //! In each reason, the first span in backticks is a way through that works as printed.
@@ -18,15 +18,18 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use rustbalance_config::{FullConfig, LinkRoute, ServiceConfig};
-use rustbalance_onion::publish::revision::revisions_file;
 use rustbalance_status::{FullStatus, WithheldService};
 use rustbalance_types::shell;
 use rustbalance_vault::authorized_clients::AuthorizedClients;
 use rustbalance_vault::unlock::Found;
 
 use self::addresses::Addresses;
+use super::files::FileGroup;
 use super::{ServedAddresses, ServedMode};
 use crate::keys::vault::source;
+
+/// The crate `cluster` writes this file, which counts in a build without that crate too.
+const MEMBERSHIP_FILE: &str = "cluster.json";
 
 const IS_MASTER: &str = "its key is that of a master address, so it would overwrite OnionBalance's \
     descriptors; give the instance a key of its own, or remove master_onion_addresses to publish \
@@ -72,13 +75,18 @@ impl RunningServices {
         }
     }
 
-    /// Whether the process already runs without the service `name`.
-    pub(crate) fn withholds(&self, name: &str) -> bool {
+    /// Whether the process already runs without the service `name`, and without its address.
+    pub(crate) fn withholds(&self, name: &str, onion: Option<&str>) -> bool {
         self.withheld.iter().any(|withheld| withheld == name)
+            && !onion.is_some_and(|onion| self.serves_address(onion))
+    }
+
+    fn serves_address(&self, onion: &str) -> bool {
+        self.served.iter().any(|(_, served)| served == onion)
     }
 
     /// Whether the process serves the service `name`.
-    pub(crate) fn serves(&self, name: &str) -> bool {
+    fn serves(&self, name: &str) -> bool {
         self.served.iter().any(|(served, _)| served == name)
     }
 }
@@ -163,8 +171,7 @@ fn single_onion_refusal(
         return None;
     }
     let name = &service.settings.name;
-    let has_unowned_counters =
-        served.owner(name).is_none() && revisions_file(state_dir, name).exists();
+    let has_unowned_counters = served.has_unowned(FileGroup::Publisher, state_dir, name);
     let was = match served.records.get(onion).map(|record| record.mode) {
         Some(ServedMode::SingleOnion) => return None,
         Some(ServedMode::Anonymous) => "was",
@@ -178,6 +185,11 @@ fn single_onion_refusal(
     ))
 }
 
+/// Whether this machine has not left the cluster that it was in last.
+pub(super) fn has_membership(state_dir: &Path) -> bool {
+    state_dir.join(MEMBERSHIP_FILE).exists()
+}
+
 /// Refuses an address that its cluster still serves, as far as this machine knows, while this
 /// process would publish it alone.
 fn membership_refusal(
@@ -186,14 +198,11 @@ fn membership_refusal(
     onion: &str,
     running: Option<&RunningServices>,
 ) -> Option<String> {
-    let membership = config.state_dir.join("cluster.json");
-    if config.cluster.enabled || !membership.exists() {
+    if config.cluster.enabled || !has_membership(&config.state_dir) {
         return None;
     }
     let was_node = match (running, &served.records.get(onion)?.last) {
-        (Some(running), _) if running.served.iter().any(|(_, served)| served == onion) => {
-            running.is_node
-        }
+        (Some(running), _) if running.serves_address(onion) => running.is_node,
         (_, Some(last)) => last.is_node,
         // Releases up to 0.6.0 did not record it, and may have run without `[cluster]` for long.
         // But the configuration cannot be theirs if a purge has removed their guards.
@@ -204,7 +213,7 @@ fn membership_refusal(
             "this machine is a node of a cluster, and would publish the address against the \
              others: write the table [cluster] again, or, once no other node serves the address, \
              run `rm {}`",
-            shell::path(membership)
+            shell::path(config.state_dir.join(MEMBERSHIP_FILE))
         )
     })
 }
@@ -222,7 +231,7 @@ fn unrecorded_clients(
     }
     let record = onion.and_then(|onion| served.records.get(onion));
     if record.is_none_or(|record| record.stem.is_none())
-        && served.has_unowned_client_list(&config.state_dir, &service.settings.name)
+        && served.has_unowned(FileGroup::Clients, &config.state_dir, &service.settings.name)
     {
         return Some(WAS_PRIVATE.to_owned());
     }

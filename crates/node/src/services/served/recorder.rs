@@ -15,8 +15,8 @@ use rustbalance_types::sync::Mutex;
 use rustbalance_vault::unlock::KeySource;
 use tokio::sync::watch;
 
-use super::compare::Comparison;
-use super::{LastServed, ServedAddresses, stored};
+use super::compare::{Comparison, has_membership};
+use super::{LastServed, ServedAddresses, WRITING};
 use crate::change_lock::ChangeLock;
 use crate::keys::vault::{Vault, source};
 use crate::run_command::{ChangeKind, RunCommand};
@@ -106,11 +106,13 @@ impl Recorder {
         let services = self.services();
         let snapshot = self.snapshot(&services);
         let state_dir = &self.registry.common().state_dir;
-        ServedAddresses::update(state_dir, |served| self.apply(served, &services, &snapshot))
-            .map_err(|error| {
-                let path = stored::path(state_dir);
-                io::Error::new(error.kind(), format!("cannot write {}: {error}", path.display()))
-            })?;
+        let _one_at_a_time = WRITING.lock();
+        let before = ServedAddresses::load(state_dir).map_err(io::Error::other)?;
+        let mut served = before.clone();
+        self.apply(&mut served, &services, &snapshot);
+        if served != before {
+            served.store(state_dir)?;
+        }
         *written = Some(snapshot);
         Ok(())
     }
@@ -151,15 +153,17 @@ impl Recorder {
         served: &mut ServedAddresses,
         services: &BTreeMap<String, Arc<ServiceShared>>,
         snapshot: &BTreeMap<String, LastServed>,
-    ) -> io::Result<()> {
+    ) {
         let mut comparison = self.comparison.lock();
         // A key that has come from another node was not in the comparison.
         comparison.configured.extend(snapshot.keys().cloned());
         let names = BTreeSet::from_iter(snapshot.values().filter_map(|last| last.name.as_ref()));
         for (onion, record) in &mut served.records {
             let is_configured = comparison.configured.contains(onion);
-            if is_configured {
-                record.last.get_or_insert_default();
+            if is_configured && record.last.is_none() {
+                // An address of an earlier release that is withheld keeps its membership.
+                let is_node = has_membership(&self.registry.common().state_dir);
+                record.last = Some(LastServed { is_node, ..LastServed::default() });
             }
             if let Some(last) = &mut record.last {
                 last.is_configured = is_configured;
@@ -169,8 +173,7 @@ impl Recorder {
         drop(comparison);
         for (shared, last) in services.values().zip(snapshot.values()) {
             let service = shared.config.lock().clone();
-            let record =
-                served.protect(&shared.directory, &service, &shared.onion, &shared.stem)?;
+            let record = served.protect(&service, &shared.onion, shared.stems.lock().clone());
             let before = record.last.replace(last.clone());
             if before.is_some_and(|before| before.is_sealed && !last.is_sealed)
                 && !last.has_credentials
@@ -179,7 +182,6 @@ impl Recorder {
                 tracing::warn!(service = shared.name(), "{UNSEALED}");
             }
         }
-        Ok(())
     }
 }
 

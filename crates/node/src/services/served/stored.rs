@@ -1,6 +1,6 @@
 //! The format of `served.json`. It has only gained members since it was introduced, so an earlier
-//! release still finds the protections that it knows. When such a release writes the file, it drops
-//! `services`, and names the addresses' files after their services again.
+//! release still finds the protections that it knows. Such a release names an address's files
+//! after its service, and drops `services` if it has to write the file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -36,7 +36,7 @@ struct StoredService {
 }
 
 /// The path of `served.json`.
-pub(super) fn path(state_dir: &Path) -> PathBuf {
+fn path(state_dir: &Path) -> PathBuf {
     state_dir.join("served.json")
 }
 
@@ -75,7 +75,10 @@ impl ServedAddresses {
             let has_source_addresses = route == LinkRoute::SourceAddresses;
             stored.services.insert(onion, StoredService { stem, has_source_addresses, last });
         }
-        file_version::replace(&path(state_dir), &serde_json::to_vec(&stored)?)
+        let path = path(state_dir);
+        file_version::replace(&path, &serde_json::to_vec(&stored)?).map_err(|error| {
+            io::Error::new(error.kind(), format!("cannot write {}: {error}", path.display()))
+        })
     }
 }
 

@@ -10,15 +10,11 @@ use rustbalance_onion::config::SingleOnion;
 use rustbalance_onion::publish::revision::{pow_directory, published_file, revisions_file};
 use rustbalance_onion::service::clients::ClientList;
 
-use super::files::name_after_service;
-use super::{Inherited, LinkRoute, REVEALED, ServedAddresses, ServiceConfig, compare};
+use super::files::{FileGroup, name_after_services};
+use super::{LinkRoute, REVEALED, ServedAddresses, ServiceConfig, Stems, begin, compare};
 
 /// An address that the specification has as its example.
 const ONION: &str = "pg6mmjiyjmcrsslvykfwnntlaru7p5svn6y2ymmju6nubxndf4pscryd.onion";
-
-fn begin(state: &Path, service: &ServiceConfig, onion: &str) -> Result<Inherited, String> {
-    super::begin(state, service, onion, None)
-}
 
 fn refusal(state: &Path, service: &ServiceConfig, onion: &str) -> Option<String> {
     ServedAddresses::load(state)
@@ -117,11 +113,10 @@ fn a_route_may_only_hide_more_of_the_machine() {
 /// into its files, and has to find just that again.
 #[test]
 fn an_address_finds_its_own_files_under_any_name() {
-    let files = |state: &Path, stem: &str| {
-        let files = [revisions_file, published_file, ClientList::path];
-        let mut files = Vec::from(files.map(|file| file(state, stem)));
-        files.push(pow_directory(state, stem).join("effort.json"));
-        files
+    let files = |state: &Path, Stems { clients, publisher }: &Stems| {
+        let effort = pow_directory(state, publisher).join("effort.json");
+        let list = ClientList::path(state, clients);
+        [revisions_file(state, publisher), published_file(state, publisher), list, effort]
     };
     for seed in 0..20 {
         let directory = tempfile::tempdir().expect("a temporary directory");
@@ -133,16 +128,19 @@ fn an_address_finds_its_own_files_under_any_name() {
             let onion = format!("{}.onion", rng.random_range(0..4));
             let is_start = rng.random_bool(0.5);
             if is_start {
-                name_after_service(state, name, &onion);
+                name_after_services(FileGroup::Publisher, state, [(name, &*onion)]);
             }
             let mut service = anonymous(name);
             service.settings.clients_directory = Some(state.join("clients"));
-            let stem = begin(state, &service, &onion).expect("the service stays private").stem;
-            assert!(!is_start || stem == name, "seed {seed}, step {step}: {stem} is not {name}");
+            begin(state, &service, &onion).expect("the service stays private");
+            let served = name_after_services(FileGroup::Clients, state, [(name, &*onion)]);
+            let stems = served.stems(state, name, &onion);
+            let are_named = stems.clients == name && (!is_start || stems.publisher == name);
+            assert!(are_named, "seed {seed}, step {step}: {name} has {stems:?}");
             let text = format!("{onion} {step}");
             let expected = written.insert(onion, text.clone());
-            std::fs::create_dir_all(pow_directory(state, &stem)).expect("there is room");
-            for file in files(state, &stem) {
+            std::fs::create_dir_all(pow_directory(state, &stems.publisher)).expect("there is room");
+            for file in files(state, &stems) {
                 let found = std::fs::read_to_string(&file).ok();
                 assert_eq!(found, expected, "seed {seed}, step {step}: {}", file.display());
                 std::fs::write(file, &text).expect("there is room");

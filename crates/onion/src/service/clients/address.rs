@@ -26,8 +26,8 @@ use crate::limits::{CLIENTS_MAX, OTHERS_CLIENTS_SECONDS};
 pub(crate) struct AddressClients {
     /// The service's name in the newest configuration.
     service_name: String,
-    /// The stem of the client list's file, which a rename of the service does not change.
-    stem: String,
+    /// The stem of the client list's file.
+    pub(super) stem: String,
     /// The client directory, which has the `*.auth` files; `None` for a public service.
     directory: Option<PathBuf>,
     /// The directory of the client list's file. `None` until the list is read; until then no client
@@ -157,8 +157,9 @@ impl AddressClients {
         let names = withdrawn(directory, &files, |name| !self.list.is_foreign(directory, name))?;
         self.edit(|list| {
             for name in &names {
-                list.files.remove(name);
-                list.set(name, None, !list.spares(name));
+                if let Some(key) = list.files.remove(name) {
+                    list.withdraw_file(name, key);
+                }
             }
             Ok(())
         })

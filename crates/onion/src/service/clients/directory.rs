@@ -56,8 +56,8 @@ impl ClientList {
         self.files = files;
         self.skipped = skipped;
         let now = self.counted_files();
-        for name in before.keys().filter(|name| !now.contains_key(*name)) {
-            self.set(name, None, !self.spares(name));
+        for (name, key) in before.iter().filter(|(name, _)| !now.contains_key(*name)) {
+            self.withdraw_file(name, *key);
         }
         for (name, key) in now.into_iter().filter(|(name, key)| before.get(name) != Some(key)) {
             self.set(&name, Some(key), before.contains_key(&name));
@@ -67,6 +67,13 @@ impl ClientList {
         }
         self.remove_stale_markers(directory, before.keys(), &remaining);
         Ok(())
+    }
+
+    /// Removes the client `name`, whose file with `key` is gone, unless it has got another key.
+    pub(super) fn withdraw_file(&mut self, name: &str, key: ClientKey) {
+        if self.entries.get(name).and_then(|entry| entry.key).is_none_or(|now| now == key) {
+            self.set(name, None, !self.spares(name));
+        }
     }
 
     /// Returns the files of the last read that count for this service.
@@ -144,7 +151,9 @@ impl ClientList {
     /// Whether this service has written the file of the client `name`.
     fn owns(&self, directory: &Path, name: &str) -> bool {
         let token = self.tokens.get(name);
-        token.is_some() && token == Marker::Owner.read(directory, name).as_ref()
+        token.is_some()
+            && !self.adopted.contains(name)
+            && token == Marker::Owner.read(directory, name).as_ref()
     }
 
     /// Whether the file of the client `name`, which has `key`, does not count for this service.
@@ -165,6 +174,7 @@ impl ClientList {
                 self.skipped.insert(name.clone());
             } else if files.get(name) == Some(key) && !token.is_empty() {
                 self.tokens.insert(name.clone(), token);
+                self.adopted.insert(name.clone());
             }
         }
     }
@@ -181,7 +191,7 @@ impl ClientList {
         for name in names.filter(|name| !remaining.contains_key(*name)) {
             // A marker that stays admits no one.
             let _ = std::fs::remove_file(Marker::Removed.path(directory, name));
-            if self.owns(directory, name) {
+            if !self.is_foreign(directory, name) {
                 let _ = std::fs::remove_file(Marker::Owner.path(directory, name));
             }
         }
@@ -216,6 +226,7 @@ impl ClientList {
             std::fs::create_dir_all(directory)?;
             Marker::Owner.create(directory, name, &token)?;
             self.tokens.insert(name.to_owned(), token);
+            self.adopted.remove(name);
         }
         whole_file::replace(&path, format!("{key}\n").as_bytes())?;
         self.count_file(name, key);

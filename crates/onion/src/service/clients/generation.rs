@@ -98,6 +98,11 @@ impl ServiceClients {
         self.with(|address| address.read(state_dir))
     }
 
+    /// Takes note that the list's file has been renamed to this `stem`.
+    pub fn set_stem(&self, stem: &str) {
+        self.with(|address| stem.clone_into(&mut address.stem));
+    }
+
     /// Revokes the clients whose files are gone from the client directory, or from `moved_to` if
     /// that is to replace it. Authorizes no client. Blocks.
     pub fn revoke_withdrawn(&self, moved_to: Option<&Path>) -> Result<(), ClientsError> {

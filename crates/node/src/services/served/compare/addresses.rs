@@ -15,6 +15,7 @@ use rustbalance_vault::unlock::{Found, KeySource, Unlocker, is_in_memory};
 use super::RunningServices;
 use crate::cluster;
 use crate::keys::vault::{address_file, address_of, read_address, source};
+use crate::services::served::files::FileGroup;
 use crate::services::served::{LastServed, ServedAddresses};
 
 /// The addresses of a configuration, and those of the one before it.
@@ -64,17 +65,21 @@ impl<'a> Addresses<'a> {
 
     /// Returns the addresses that have not ended at the operator's wish.
     pub(super) fn configured(&self) -> BTreeSet<String> {
-        let is_in_doubt = (0..self.now.len())
-            .any(|at| self.replacement(at).or_else(|| self.other_credentials(at)).is_some());
+        let doubt = |at| {
+            self.replacement(at).or_else(|| self.other_credentials(at)).or_else(|| self.old_key(at))
+        };
+        let is_in_doubt = (0..self.now.len()).any(|at| doubt(at).is_some());
         let before = self.before.keys().filter(|one| is_in_doubt || !self.ending.contains(one));
-        before.map(|&onion| onion.to_owned()).chain(self.now.iter().flatten().cloned()).collect()
+        let now =
+            (0..self.now.len()).filter(|at| doubt(*at).is_none()).filter_map(|at| self.of(at));
+        before.map(|&onion| onion.to_owned()).chain(now.cloned()).collect()
     }
 
     /// Returns why the service at this place would get another address than the operator expects.
     pub(super) fn refusal(&self, at: usize) -> Option<String> {
         let service = &self.config.services[at];
         if self.keys[at].is_some() {
-            return self.other_credentials(at);
+            return self.other_credentials(at).or_else(|| self.old_key(at));
         }
         self.lost_key(service).or_else(|| self.replacement(at)).or_else(|| self.unasked(service))
     }
@@ -91,6 +96,40 @@ impl<'a> Addresses<'a> {
                  to serve that address, write `name = \"{name}-2\"` in its [[service]]"
             )
         })
+    }
+
+    /// Refuses a key that an ended service has left under this name, while an address would end.
+    /// Most likely the service was renamed, or has lost its line `key`.
+    fn old_key(&self, at: usize) -> Option<String> {
+        let service = &self.config.services[at];
+        let onion = self.of(at)?.as_str();
+        let record = self.served.records.get(onion)?;
+        // An upgrade that has failed leaves a stem, although it has served nothing.
+        let has_ended =
+            !self.before.contains_key(onion) && (record.last.is_some() || record.stem.is_none());
+        let is_named = service.key_path.is_some() || service.credentials_path.is_some();
+        let name = service.settings.name.as_str();
+        if !has_ended || is_named || service.has_clusters_key || name == DASHBOARD_SERVICE {
+            return None;
+        }
+        let had = self.ending.iter().find(|onion| self.before[**onion] == Some(name));
+        let ending = had.or(self.ending.first())?;
+        let keep = self.key_line(ending).map(|line| format!("to keep that one, write `{line}`; "));
+        Some(format!(
+            "its key file is that of an address that had ended, and {} would end. In its \
+             [[service]], {}to return to the old address, write `{}`",
+            self.describe(ending),
+            keep.unwrap_or_default(),
+            toml_line("key", &self.config.key_file(service))
+        ))
+    }
+
+    /// Returns words for an address of the configuration before. A log must not get the address.
+    fn describe(&self, onion: &str) -> String {
+        match self.before[onion] {
+            Some(name) => format!("the address of service {name:?}"),
+            None => "an address that was served here".to_owned(),
+        }
     }
 
     /// Refuses a service without a key that has had an address.
@@ -145,7 +184,10 @@ impl<'a> Addresses<'a> {
         };
         let address = address_file(state_dir, name);
         let traces = [
-            (revisions_file(state_dir, name), self.served.owner(name).cloned()),
+            (
+                revisions_file(state_dir, name),
+                self.served.owner(FileGroup::Publisher, name).cloned(),
+            ),
             (address.clone(), read_address(&address).map(|address| address.to_string())),
         ];
         let is_trace = |(file, onion): &(PathBuf, Option<String>)| {
@@ -166,12 +208,10 @@ impl<'a> Addresses<'a> {
                 // After a start, another node sends the key under the new name.
                 && (!service.has_clusters_key || self.running.is_some())
         };
+        let last = self.ending.last()?;
         let rank = (0..self.now.len()).filter(is_new).position(|new| new == at)?;
-        let onion = *self.ending.get(rank).or(self.ending.last())?;
-        let ending = match self.before[onion] {
-            Some(name) => format!("the address of service {name:?}"),
-            None => "an address that was served here".to_owned(),
-        };
+        let onion = *self.ending.get(rank).unwrap_or(last);
+        let ending = self.describe(onion);
         let service = &self.config.services[at];
         if service.has_clusters_key {
             return Some(format!(
@@ -249,10 +289,15 @@ fn addresses_before<'a>(
     // of only those. If it has left no points, one of its addresses at least has to go on.
     let is_old = running.is_none() && served.records.values().all(|record| record.last.is_none());
     let keeps_none = now.iter().flatten().all(|onion| !served.records.contains_key(onion));
+    // A process that withholds nothing knows better than the records, which an earlier release
+    // does not keep up to date.
+    let is_known = running.is_some_and(|running| running.withheld.is_empty());
     let mut before = BTreeMap::new();
     for (onion, record) in &served.records {
         match &record.last {
-            Some(last) if last.is_configured => before.insert(&**onion, last.name.as_deref()),
+            Some(last) if last.is_configured && !is_known => {
+                before.insert(&**onion, last.name.as_deref())
+            }
             None if is_old && (keeps_none || has_stored_points(state_dir, onion)) => {
                 before.insert(&**onion, None)
             }

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
-use rustbalance_vault::client_keys::{ClientKey, generate};
+use rustbalance_vault::client_keys::{ClientKey, generate, read_key};
 
 use crate::ServiceSettings;
 use crate::service::clients::ClientList;
@@ -63,9 +63,10 @@ fn a_command_changes_one_service_and_the_operators_file_changes_both() {
                     }
                 }
                 3 if file.exists() => {
+                    let gone = read_key(&file);
                     std::fs::remove_file(&file).expect("the file is there");
                     for reader in readers.remove(name).unwrap_or_default() {
-                        model[reader].remove(name);
+                        model[reader].retain(|other, key| other != name || Some(*key) != gone);
                     }
                 }
                 4 => {
@@ -127,4 +128,7 @@ fn a_list_that_was_stored_without_owners_admits_the_same_clients() {
         rustbalance_types::file_version::replace(&path, &text).expect("there is room");
         assert_eq!(start(state, service, "clients").keys(), [key]);
     }
+    // Another service may have admitted her by that file meanwhile.
+    start(state, "a", "clients").remove("alice", true).expect("she is authorized");
+    assert!(state.join("clients/alice.auth").exists());
 }
