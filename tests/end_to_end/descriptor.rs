@@ -49,3 +49,32 @@ fn every_hsdir_is_asked_on_request_and_a_look_at_one_finds_a_second_publisher() 
     assert!(main["state"] == "ready" && main["verification"]["alarm"] == false, "{main:#}");
     service.visit(1);
 }
+
+#[test]
+fn a_renamed_service_knows_its_descriptors_after_a_reload_an_upgrade_and_a_restart() {
+    let named =
+        |name: &str| Config::new().service("key = 'state/main.key'").set("service.name", name);
+    let assert_no_alarm = |service: &Process| {
+        service.run("descriptor verify");
+        let main = service.main();
+        assert_eq!(main["verification"]["foreign_total"], 0, "{}", service.report());
+        assert!(main["verification"]["checks_total"].number() >= 1, "{main:#}");
+    };
+    let service = Config::new().start(lab());
+    service.reload(&named("shop"));
+    service.wait_for_main("the new name is published", 90, |main| main["name"] == "shop");
+    assert_no_alarm(&service);
+    service.configure(&named("blog"));
+    let new = service.upgrade();
+    assert_no_alarm(&service);
+    kit::send_signal(new, kit::Signal::SIGTERM);
+    kit::eventually("the new process ends", 90, || kit::has_ended(new));
+
+    let restarted = named("blog").start_in(lab(), &service.place);
+    assert_eq!(restarted.onion, service.onion);
+    assert_no_alarm(&restarted);
+    for file in ["revisions", "published"] {
+        let has = |name| restarted.state(&format!("{file}-{name}.json")).exists();
+        assert_eq!(["main", "blog"].map(has), [false, true], "{file}");
+    }
+}

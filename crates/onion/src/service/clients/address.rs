@@ -27,7 +27,7 @@ pub(crate) struct AddressClients {
     /// The service's name in the newest configuration.
     service_name: String,
     /// The stem of the client list's file.
-    pub(super) stem: String,
+    stem: String,
     /// The client directory, which has the `*.auth` files; `None` for a public service.
     directory: Option<PathBuf>,
     /// The directory of the client list's file. `None` until the list is read; until then no client
@@ -83,6 +83,17 @@ impl AddressClients {
     /// Reads the stored client list and the client directory, and applies their changes.
     pub(crate) fn read(&mut self, state_dir: &Path) -> Result<(), ClientsError> {
         self.change(|address| address.load(state_dir))
+    }
+
+    /// Follows the list's file to another name. The list counts as unstored, because another node's
+    /// change may have reached the old name after the rename.
+    pub(super) fn set_stem(&mut self, stem: &str) {
+        if self.stem != stem {
+            stem.clone_into(&mut self.stem);
+            if self.is_private() {
+                self.last_stored.get_or_insert_with(|| self.list.entries.clone());
+            }
+        }
     }
 
     /// Whether this node has `[service.clients]` for the address.

@@ -100,7 +100,7 @@ impl ServiceClients {
 
     /// Takes note that the list's file has been renamed to this `stem`.
     pub fn set_stem(&self, stem: &str) {
-        self.with(|address| stem.clone_into(&mut address.stem));
+        self.with(|address| address.set_stem(stem));
     }
 
     /// Revokes the clients whose files are gone from the client directory, or from `moved_to` if
