@@ -382,7 +382,7 @@ mod tests {
         let to_root = owner_fix(path, 33, 0);
         assert!(to_root.contains("sudo -u '#33'") && !to_root.contains("chown"), "{to_root}");
         assert!(owner_fix(path, 33, 1000).contains("chown -R 1000 /var/lib/rustbalance"));
-        assert!(owner_fix(Path::new("/a $b"), 33, 1000).contains("chown -R 1000 '/a $b';"));
+        assert!(owner_fix("/a $b".as_ref(), 33, 1000).contains("chown -R 1000 '/a $b';"));
     }
 
     #[test]

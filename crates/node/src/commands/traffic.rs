@@ -178,7 +178,8 @@ mod tests {
     use std::io::{BufRead as _, BufReader, Write as _};
     use std::os::unix::net::UnixListener;
 
-    use rustbalance_config::{ConfigBuilder, ServiceConfig};
+    use rustbalance_config::ServiceConfig;
+    use rustbalance_config::builder::ConfigBuilder;
     use rustbalance_proxy::passed::PassedSockets;
     use rustbalance_status::AdmissionLimits;
     use rustbalance_vault::unlock::Unlocker;
