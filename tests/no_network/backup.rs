@@ -84,7 +84,7 @@ fn a_file_that_differs_stops_a_restore_and_is_never_lost() {
     assert!(!place.has(&client) && place.has(&inside("state/points")));
     follow(&place, &refusal);
     assert_eq!(place.bytes(&key), saved_key);
-    assert_eq!(place.bytes(&format!("{key}.before-restore-1")), later_key);
+    assert_eq!(place.bytes(&inside("state/main.before-restore-1.key")), later_key);
 }
 
 #[test]
@@ -109,6 +109,7 @@ fn a_damaged_archive_restores_nothing() {
     place.shell("mv backup.tar whole.tar; rm -r my*; touch stray; ln -s stray link");
     for (damage, words) in [
         ("truncate -s 8192 backup.tar", "no usable backup"),
+        ("sed -i s/ed25519v1-secret/ed25519v1-secreT/ backup.tar", "or changed"),
         ("tar -r -f backup.tar stray", "outside the paths"),
         ("tar -r -f backup.tar link", "neither a regular file"),
         ("tar -c -f backup.tar stray", "tar --extract"),
@@ -130,4 +131,80 @@ fn a_running_service_is_backed_up_but_not_restored() {
     place.remove("state");
     place.shell("\"$0\" restore - <backup.tar");
     place.run("check").ok();
+}
+
+#[test]
+fn a_damaged_sealed_key_replaces_no_good_copy() {
+    let (place, _) = machine();
+    run(&place, "backup").ok();
+    let whole = place.bytes("backup.tar");
+    place.shell("truncate -s -1 my*/keys/shop");
+    assert_has(&run(&place, "backup").ok(), &["kept as"]);
+    assert_eq!(place.bytes("backup.tar.earlier-1"), whole);
+    place.shell("truncate -s 60 my*/keys/shop");
+    run(&place, "backup").fails(1, &["missing for shop"]);
+}
+
+#[test]
+fn an_interrupted_restore_leaves_no_configuration_without_its_keys() {
+    let (place, onions) = machine();
+    place.write_private(&inside("state/address-shop"), &onions[1]);
+    run(&place, "backup").ok();
+    place.remove(MACHINE);
+    place.directory(&inside("keys/shop.restore-partial"));
+    run(&place, "restore").fails(1, &["cannot write"]);
+    assert!(place.has(&inside("state/address-shop")) && !place.has(CONFIG));
+}
+
+#[test]
+fn a_key_that_is_kept_elsewhere_is_named_by_its_file() {
+    let (place, _) = machine();
+    place.shell("cd my*; rm keys/shop; ln -s unmounted keys/shop");
+    let by_name = ["backup", "backup.tar", "--config", CONFIG, "--without-key", "shop"];
+    follow(&place, &place.rustbalance(by_name).fails(1, &["missing for shop", "keys/shop"]));
+}
+
+#[test]
+fn a_restore_warns_of_a_plain_key_in_place_of_a_sealed_one_or_beside_it() {
+    let (place, _) = machine();
+    run(&place, "backup").ok();
+    place.shell(
+        "cd my*; mv keys/shop sealed; mv state/main.key keys/shop; mv sealed state/main.key",
+    );
+    let restored = place.rustbalance(["restore", "backup.tar", "--replace"]);
+    restored.warns(&["main.key was sealed", "shop is sealed now", "shop.before-restore-1"]);
+}
+
+#[test]
+fn a_missing_path_keeps_the_complete_backup_and_is_told_at_a_restore() {
+    let (place, _) = machine();
+    place.remove(&inside("etc/clients"));
+    assert_line(&run(&place, "backup").ok(), &["left out", "clients"]);
+    let whole = place.bytes("backup.tar");
+    let list = format!(r#"{{"entries":{{}},"files":{{"alice":"{}"}}}}"#, CLIENT.trim());
+    place.write_private(&inside("state/clients-main.json"), list);
+    place.shell("cd my*; ln -s unmounted state/served.json");
+    let problems = ["clients is missing", "served.json is missing"];
+    run(&place, "backup").fails(1, &problems);
+    assert_eq!(place.bytes("backup.tar.earlier-1"), whole);
+    run(&place, "restore").warns(&problems);
+}
+
+#[test]
+fn a_backup_takes_no_other_backup() {
+    let (place, _) = machine();
+    run(&place, "backup").ok();
+    place.shell("cd my*/state; cp ../../backup.tar a.tar; cp a.tar b.tar; truncate -s 17M b.tar");
+    assert_line(&run(&place, "backup").ok(), &["left out", "b.tar"]);
+    assert_lacks(&place.shell("tar -t -f backup.tar"), &["a.tar", "b.tar"]);
+}
+
+#[test]
+fn a_restore_from_a_pipe_advises_no_command_without_its_input() {
+    let (place, _) = machine();
+    run(&place, "backup").ok();
+    place.write_private(&inside("state/new.json"), "[]");
+    let refusal = place.shell("! \"$0\" restore - <backup.tar 2>&1");
+    assert_has(&refusal, &["repeat your whole command", "--replace"]);
+    assert_lacks(&refusal, &["`"]);
 }

@@ -25,11 +25,11 @@ use clap::Args;
 use rustbalance_config::ConfigError;
 use rustbalance_types::{bounded_file, no_follow, shell, whole_file};
 
-use self::archive::Archive;
+use self::archive::{Archive, normalize};
 use self::units::BackupUnits;
 use crate::args::{EXIT_CONFIG, EXIT_FAILED};
 use crate::errors::Context as _;
-use crate::importers::escape::printable_path;
+use crate::importers::escape::{printable, printable_path};
 use crate::output::{fail, finish, print_stdout};
 use crate::secret_output;
 
@@ -37,11 +37,8 @@ use crate::secret_output;
 pub(crate) const LONG: &str = "Save the configuration, the keys and the state in one archive.\n\n\
     The archive is a plain tar with mode 0600, and as secret as the keys in it. A sealed key stays \
     sealed. The service may be running. Left out are systemd's credentials, the file that [vault] \
-    unlock names, introduction points and caches.\n\n\
+    unlock names, introduction points, caches and other backups.\n\n\
     Lists the addresses. If a key or another file is missing, writes the rest and exits with 1.";
-
-/// The name that stands for standard input or output.
-const STANDARD_STREAM: &str = "-";
 
 /// Arguments of `backup`.
 #[derive(Debug, Args)]
@@ -62,9 +59,9 @@ pub(crate) struct BackupArgs {
     #[arg(long, value_name = "DIR", requires = "config")]
     state_dir: Option<PathBuf>,
 
-    /// A service whose master key you keep elsewhere, so that its absence is no failure
-    #[arg(long, value_name = "SERVICE")]
-    without_key: Vec<String>,
+    /// The file of a master key that you keep elsewhere, so that its absence is no failure
+    #[arg(long, value_name = "FILE")]
+    without_key: Vec<PathBuf>,
 }
 
 /// Runs `rustbalance backup`.
@@ -77,9 +74,20 @@ pub(crate) fn run(args: &BackupArgs) -> ExitCode {
 }
 
 fn back_up(args: &BackupArgs, units: &BackupUnits) -> anyhow::Result<()> {
-    let is_piped = args.file == Path::new(STANDARD_STREAM);
+    let is_piped = is_stream(&args.file);
     let output = if is_piped { Path::new("/dev/stdout") } else { args.file.as_path() };
-    let (archive, mut problems) = collect::collect(units, output)?;
+    let mut archive = collect::collect(units, output)?;
+    let mut absent_keys = Vec::new();
+    for listed in archive.manifest.units.iter().flat_map(|unit| &unit.addresses) {
+        if !listed.has_key() && args.without_key.iter().all(|file| normalize(file) != listed.file) {
+            archive.manifest.problems.push(format!(
+                "the master key is missing for {} ({})",
+                printable(listed.service.as_deref().unwrap_or_default()),
+                printable_path(&listed.file)
+            ));
+            absent_keys.push(listed.file.clone());
+        }
+    }
     let mut report = archive.manifest.describe();
     if is_piped {
         ensure!(!io::stdout().is_terminal(), "the archive has keys; send it to a pipe or a file");
@@ -90,19 +98,10 @@ fn back_up(args: &BackupArgs, units: &BackupUnits) -> anyhow::Result<()> {
         report += &store(&archive, &args.file)?;
         print_stdout(&report);
     }
-    let keyless: Vec<&str> = archive
-        .manifest
-        .addresses()
-        .filter(|listed| !listed.has_key())
-        .filter_map(|listed| listed.service.as_deref())
-        .filter(|service| !args.without_key.iter().any(|name| name == service))
-        .collect();
-    if !keyless.is_empty() {
-        problems.push(format!(
-            "the master key is missing for {}; if you keep it elsewhere, run `{}`",
-            keyless.join(", "),
-            command_without(args, &keyless)
-        ));
+    let mut problems = archive.manifest.problems;
+    if !absent_keys.is_empty() {
+        let advice = advice_without(args, &absent_keys);
+        problems.push(format!("if you keep each of these keys elsewhere, {advice}"));
     }
     ensure!(
         problems.is_empty(),
@@ -114,7 +113,7 @@ fn back_up(args: &BackupArgs, units: &BackupUnits) -> anyhow::Result<()> {
 
 /// Writes the archive to `file`, which appears only when it is whole. Returns the lines to print.
 fn store(archive: &Archive, file: &Path) -> anyhow::Result<String> {
-    let keeps_earlier = has_other_keys(file, archive)?;
+    let keeps_earlier = has_more(file, archive)?;
     let partial = file.with_added_extension(format!("{}.partial", std::process::id()));
     let write = || -> io::Result<String> {
         let output = no_follow::create(&partial, 0o600)?;
@@ -123,7 +122,7 @@ fn store(archive: &Archive, file: &Path) -> anyhow::Result<String> {
         let mut report = String::new();
         if keeps_earlier {
             let kept = printable_path(&disk::move_aside(file, "earlier")?);
-            report = format!("the earlier archive has a key that this one lacks; kept as {kept}\n");
+            report = format!("the earlier archive may have more than this one; kept as {kept}\n");
         }
         std::fs::rename(&partial, file)?;
         whole_file::sync_name(file)?;
@@ -136,8 +135,9 @@ fn store(archive: &Archive, file: &Path) -> anyhow::Result<String> {
     written.with_context(|| format!("cannot write {}", printable_path(file)))
 }
 
-/// Whether `file` is an earlier backup with a key that `archive` lacks. Fails if it is no backup.
-fn has_other_keys(file: &Path, archive: &Archive) -> anyhow::Result<bool> {
+/// Whether `file` is an earlier backup with a key that `archive` lacks, or without one of its
+/// problems. Fails if it is no backup.
+fn has_more(file: &Path, archive: &Archive) -> anyhow::Result<bool> {
     let Ok(found) = file.symlink_metadata() else { return Ok(false) };
     let shown = printable_path(file);
     ensure!(found.is_file(), "{shown} is not a regular file; name one, or - for standard output");
@@ -147,32 +147,44 @@ fn has_other_keys(file: &Path, archive: &Archive) -> anyhow::Result<bool> {
     let input = bounded_file::open_regular(file).with_context(|| format!("cannot read {shown}"))?;
     let Ok(Some(earlier)) = Archive::read(input) else {
         bail!(
-            "{shown} exists, and is no archive of this command; name another file, or run \
+            "{shown} exists, and is no whole archive of this command; name another file, or run \
              `mv --backup=numbered {} {}`",
             shell::path(file),
             shell::path(file.with_added_extension("earlier"))
         );
     };
-    let mut keys = earlier.manifest.addresses().filter(|listed| listed.has_key());
-    Ok(keys.any(|key| !archive.manifest.addresses().any(|new| new.has_key_of(key))))
+    let is_new = |problem: &String| !earlier.manifest.problems.contains(problem);
+    Ok(archive.manifest.problems.iter().any(is_new) || !addresses::has_keys_of(archive, &earlier))
 }
 
-/// Returns the command line of `args`, with `--without-key` for each of `services` too.
-fn command_without(args: &BackupArgs, services: &[&str]) -> String {
+/// Returns the advice to repeat the backup with `--without-key` for each of `keys` too.
+fn advice_without(args: &BackupArgs, keys: &[PathBuf]) -> String {
+    let option = |key: &PathBuf| format!(" --without-key {}", shell::path(key));
     let mut line = command_line("backup", &args.file, args.config.as_deref());
     if let Some(state_dir) = &args.state_dir {
         line += &format!(" --state-dir {}", shell::path(state_dir));
     }
-    for service in args.without_key.iter().map(String::as_str).chain(services.iter().copied()) {
-        line += &format!(" --without-key {}", shell::word(service));
-    }
-    line
+    line.extend(args.without_key.iter().map(option));
+    advice_with(&args.file, &line, &keys.iter().map(option).collect::<String>())
 }
 
-/// Returns the command line of `backup` or `restore`, for advice.
+/// Returns the advice to run `line` again with `options`, each of which begins with a space. If
+/// the archive `file` is a stream, the rest of the pipeline is unknown, so no command is given.
+fn advice_with(file: &Path, line: &str, options: &str) -> String {
+    if is_stream(file) {
+        format!("repeat your whole command, with{options} for rustbalance")
+    } else {
+        format!("run `{line}{options}`")
+    }
+}
+
+/// Returns the command line of `backup` or `restore` with an archive in a file, for advice.
 fn command_line(subcommand: &str, file: &Path, config: Option<&Path>) -> String {
-    let is_piped = file == Path::new(STANDARD_STREAM);
-    let file = if is_piped { STANDARD_STREAM.to_owned() } else { shell::path(file) };
     let config = config.map(|config| format!(" --config {}", shell::path(config)));
-    format!("rustbalance {subcommand} {file}{}", config.unwrap_or_default())
+    format!("rustbalance {subcommand} {}{}", shell::path(file), config.unwrap_or_default())
+}
+
+/// Whether `file` stands for standard input or output.
+fn is_stream(file: &Path) -> bool {
+    file == Path::new("-")
 }

@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use rustbalance_config::{FullConfig, ServiceConfig};
+use rustbalance_onion::service::clients::ClientList;
 use rustbalance_vault::OnionAddress;
 use rustbalance_vault::contents::KeyContents;
 use rustbalance_vault::file::sealed_address_file;
 use serde::{Deserialize, Serialize};
 
-use super::archive::{SavedFile, SavedUnit, normalize};
+use super::archive::{Archive, SavedFile, SavedUnit, normalize};
 use crate::importers::escape::{printable, printable_path};
 use crate::output::TextTable;
 
@@ -23,7 +24,7 @@ pub(super) struct ListedAddress {
     pub(super) service: Option<String>,
     /// `None` if no file in the archive tells it.
     onion: Option<String>,
-    file: PathBuf,
+    pub(super) file: PathBuf,
     pub(super) key: SavedKey,
 }
 
@@ -44,13 +45,41 @@ impl ListedAddress {
     pub(super) fn has_key(&self) -> bool {
         matches!(self.key, SavedKey::Plain | SavedKey::Sealed)
     }
+}
 
-    /// Whether this is the master key of `other`. The file stands in for an unknown address.
-    pub(super) fn has_key_of(&self, other: &ListedAddress) -> bool {
-        let is_same =
-            self.onion == other.onion && (self.onion.is_some() || self.file == other.file);
-        self.has_key() && is_same
+/// Whether `new` has each master key of `earlier`. Nothing vouches for a sealed key's address, so
+/// only its bytes count.
+pub(super) fn has_keys_of(new: &Archive, earlier: &Archive) -> bool {
+    earlier.manifest.addresses().filter(|old| old.has_key()).all(|old| {
+        let bytes = earlier.entries.get(&old.file).map(SavedFile::bytes);
+        new.manifest.addresses().any(|listed| match (old.key, listed.key) {
+            (SavedKey::Plain, SavedKey::Plain) => listed.onion == old.onion,
+            _ => new.entries.get(&listed.file).map(SavedFile::bytes) == bytes,
+        })
+    })
+}
+
+/// Whether `directory` is the client directory of `service`, and has never had a client's file.
+pub(super) fn is_unused_client_directory(
+    config: &FullConfig,
+    service: &ServiceConfig,
+    directory: &Path,
+    entries: &SavedFiles,
+) -> bool {
+    if service.settings.clients_directory.as_deref() != Some(directory) {
+        return false;
     }
+    let state_dir = normalize(&config.state_dir);
+    let served = entries.get(&state_dir.join("served.json")).map(SavedFile::bytes);
+    let served: serde_json::Value =
+        serde_json::from_slice(served.unwrap_or_default()).unwrap_or_default();
+    // The list belongs to the address, which may have had another service's name.
+    let onion = of_service(config, service, entries).onion.unwrap_or_default();
+    let stem = served["private"][onion.as_str()].as_str().unwrap_or(&service.settings.name);
+    entries.get(&ClientList::path(&state_dir, stem)).is_none_or(|file| {
+        serde_json::from_slice::<ClientList>(file.bytes())
+            .is_ok_and(|list| list.check_directory(directory).is_ok())
+    })
 }
 
 /// Returns the address of each service of `config`.

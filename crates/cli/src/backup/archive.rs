@@ -5,9 +5,11 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
+use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Component, Path, PathBuf};
 
 use anyhow::{bail, ensure};
+use rustbalance_vault::contents::digest_of;
 use serde::{Deserialize, Serialize};
 use tar::{EntryType, Header};
 use zeroize::Zeroizing;
@@ -22,6 +24,12 @@ pub(super) const VERSION: u64 = 1;
 /// The text between the length of the pax record and the manifest's JSON.
 const RECORD_START: &str = " comment=rustbalance backup ";
 
+/// The name of the first header.
+const MANIFEST_NAME: &str = "pax_global_header";
+
+/// The number of bytes by which [`is_archive`] judges: a header, and the start of its record.
+pub(super) const START_BYTES: u64 = 512 + 64;
+
 /// A backup, in memory.
 pub(super) struct Archive {
     pub(super) manifest: Manifest,
@@ -35,8 +43,9 @@ pub(super) struct Manifest {
     pub(super) version: u64,
     /// The time of the backup, in RFC 3339.
     pub(super) time: String,
-    /// The number of entries. A tar that was cut between two entries looks whole.
-    pub(super) entry_count: usize,
+    /// The [`digest`] of the entries. A tar has checksums only of its headers, and one that was cut
+    /// between two entries looks whole.
+    pub(super) digest: String,
     pub(super) units: Vec<SavedUnit>,
     /// The directories that belong to no single process.
     pub(super) shared: Vec<PathBuf>,
@@ -44,6 +53,8 @@ pub(super) struct Manifest {
     pub(super) parents: Vec<SavedFile>,
     /// A line for each thing that the backup has left out.
     pub(super) left_out: Vec<String>,
+    /// A line for each thing that the backup should have, but lacks.
+    pub(super) problems: Vec<String>,
 }
 
 /// One process in a backup.
@@ -101,7 +112,7 @@ impl Archive {
             );
             entries.insert(entry.path.clone(), entry);
         }
-        ensure!(entries.len() == manifest.entry_count, "it was cut short, or changed");
+        ensure!(digest(&entries) == manifest.digest, "it was cut short, or changed");
         Ok(Some(Archive { manifest, entries }))
     }
 
@@ -115,7 +126,7 @@ impl Archive {
         header.set_uid(0);
         header.set_gid(0);
         header.set_size(record.len() as u64);
-        tar.append_data(&mut header, "pax_global_header", record.as_bytes())?;
+        tar.append_data(&mut header, MANIFEST_NAME, record.as_bytes())?;
         for entry in self.entries.values() {
             let is_file = entry.contents.is_some();
             let mut header = Header::new_gnu();
@@ -171,6 +182,20 @@ impl SavedFile {
     pub(super) fn bytes(&self) -> &[u8] {
         self.contents.as_deref().map(Vec::as_slice).unwrap_or_default()
     }
+}
+
+/// Returns the digest of the paths and the contents of `entries`.
+pub(super) fn digest(entries: &BTreeMap<PathBuf, SavedFile>) -> String {
+    let parts = entries.iter().map(|(path, entry)| [path.as_os_str().as_bytes(), entry.bytes()]);
+    digest_of(parts.flatten())
+}
+
+/// Whether a file that begins with `bytes` is a backup.
+pub(super) fn is_archive(bytes: &[u8]) -> bool {
+    let record = bytes.get(512..).unwrap_or_default();
+    let digits = record.iter().take_while(|byte| byte.is_ascii_digit()).count();
+    bytes.starts_with(MANIFEST_NAME.as_bytes())
+        && record.get(digits..).is_some_and(|rest| rest.starts_with(RECORD_START.as_bytes()))
 }
 
 /// Makes `path` absolute, and resolves its `..` without a look at the disk. That is right for an

@@ -11,13 +11,14 @@ use anyhow::ensure;
 use rustbalance_types::clock;
 use rustbalance_vault::config::Unlock;
 use rustbalance_vault::contents::KeyContents;
+use zeroize::Zeroizing;
 
 use super::addresses;
-use super::archive::{Archive, Manifest, SavedFile, SavedUnit, VERSION, normalize};
+use super::archive::{self, Archive, Manifest, SavedFile, SavedUnit, VERSION, normalize};
 use super::disk::{self, Disk, PARTIAL_EXTENSION};
-use super::units::{BackupUnit, BackupUnits};
+use super::units::{BackupUnit, BackupUnits, BrokenUnit};
 use crate::importers::escape::printable_path;
-use crate::limits::{BACKUP_BYTES_MAX, BACKUP_ENTRIES_MAX};
+use crate::limits::{BACKUP_BYTES_MAX, BACKUP_ENTRIES_MAX, BACKUP_FILE_BYTES_MAX};
 
 /// Where systemd hands credentials to a unit, and where it looks for them (systemd.exec(5)).
 const CREDENTIALS_DIRECTORIES: [&str; 5] = [
@@ -34,24 +35,29 @@ struct Collector {
     bytes: usize,
     /// The files that stay out under any name: those of `[vault] unlock`, and the archive itself.
     excluded: Vec<PathBuf>,
+    /// The files that may be absent: those of `[vault] unlock`, and the keys, which are judged by
+    /// their addresses.
+    optional: BTreeSet<PathBuf>,
     left_out: BTreeSet<String>,
     problems: BTreeSet<String>,
 }
 
-/// Returns the backup of `units` that is to be written to `output`, and a line for each file that
-/// it lacks. The manifest tells of missing keys.
-pub(super) fn collect(
-    units: &BackupUnits,
-    output: &Path,
-) -> anyhow::Result<(Archive, Vec<String>)> {
+/// Returns the backup of `units` that is to be written to `output`. Its problems do not count the
+/// missing keys, of which its addresses tell.
+pub(super) fn collect(units: &BackupUnits, output: &Path) -> anyhow::Result<Archive> {
     let time = clock::rfc3339(clock::wall());
     let mut collector = Collector { excluded: vec![output.to_owned()], ..Collector::default() };
     collector.left_out.extend(units.left_out.iter().cloned());
     collector.problems.extend(units.problems.iter().cloned());
     for unit in &units.all {
         collector.exclude_secrets(unit);
+        collector.optional.extend(unit.key_files().map(|file| normalize(&file)));
+    }
+    for file in units.broken.iter().flat_map(BrokenUnit::unlock_files) {
+        collector.exclude_unlock_file(&file);
     }
     let mut saved: Vec<SavedUnit> = units.all.iter().map(|unit| collector.add_unit(unit)).collect();
+    saved.extend(units.broken.iter().map(|unit| collector.add_broken_unit(unit)));
     if let Some(first) = saved.first() {
         for directory in &units.shared {
             collector.add_tree(Disk { state_dir: &first.state_dir }, directory);
@@ -69,15 +75,16 @@ pub(super) fn collect(
     let mut manifest = Manifest {
         version: VERSION,
         time,
-        entry_count: entries.len(),
+        digest: archive::digest(&entries),
         units: saved,
         shared: units.shared.clone(),
         parents: Vec::new(),
         left_out: left_out.into_iter().collect(),
+        problems: problems.into_iter().collect(),
     };
     ensure!(manifest.paths().all(|path| path.parent().is_some()), "a backup cannot take all of /");
     manifest.parents = parents(&manifest, &entries);
-    Ok((Archive { manifest, entries }, problems.into_iter().collect()))
+    Ok(Archive { manifest, entries })
 }
 
 impl Collector {
@@ -85,10 +92,7 @@ impl Collector {
         let points = unit.config.state_dir.join("points");
         self.left_out.insert(format!("{}/, since old points allow replays", points.display()));
         match &unit.config.vault.unlock {
-            Unlock::File(path) | Unlock::Identity(path) => {
-                self.left_out.insert(format!("{}, which [vault] unlock names", path.display()));
-                self.excluded.push(path.clone());
-            }
+            Unlock::File(path) | Unlock::Identity(path) => self.exclude_unlock_file(path),
             Unlock::Credential(name) => {
                 self.left_out.insert(format!("systemd's credential {name}, for [vault] unlock"));
             }
@@ -96,23 +100,48 @@ impl Collector {
         }
     }
 
+    fn exclude_unlock_file(&mut self, path: &Path) {
+        self.left_out.insert(format!("{}, which [vault] unlock names", path.display()));
+        self.excluded.push(path.to_owned());
+        self.optional.insert(normalize(path));
+    }
+
     fn add_unit(&mut self, unit: &BackupUnit) -> SavedUnit {
         let config = &unit.config;
-        let state_dir = normalize(&config.state_dir);
         let named = unit.named_paths();
-        let implied = unit.implied_paths();
-        let mut paths = BTreeSet::from([state_dir.clone()]);
-        for path in named.iter().chain(implied.iter().filter(|path| path.exists())) {
-            self.add_tree(Disk { state_dir: &state_dir }, path);
-            let normal = normalize(path);
-            if self.entries.contains_key(&normal) {
-                paths.insert(normal);
-            } else if !is_credential(path) && matches!(path.try_exists(), Ok(false)) {
+        let mut paths = named.clone();
+        paths.extend(
+            unit.implied_paths().into_iter().filter(|path| path.symlink_metadata().is_ok()),
+        );
+        let saved = self.add_paths(&unit.file, &config.state_dir, &paths);
+        for path in named.iter().filter(|path| is_gone(path) && !is_credential(path)) {
+            let is_optional = self.optional.contains(&normalize(path))
+                || config.services.iter().any(|service| {
+                    addresses::is_unused_client_directory(config, service, path, &self.entries)
+                });
+            if is_optional {
                 self.left_out.insert(format!("{}, which does not exist", path.display()));
+            } else {
+                self.problems.insert(format!("{} is missing", printable_path(path)));
             }
         }
-        let paths = paths.into_iter().collect();
-        SavedUnit { config: normalize(&unit.file), state_dir, paths, addresses: Vec::new() }
+        saved
+    }
+
+    fn add_broken_unit(&mut self, unit: &BrokenUnit) -> SavedUnit {
+        self.add_paths(&unit.file, &unit.state_dir, &[unit.file.clone(), unit.state_dir.clone()])
+    }
+
+    /// Adds the `paths` of the process with this configuration file and state directory.
+    fn add_paths(&mut self, config: &Path, state_dir: &Path, paths: &[PathBuf]) -> SavedUnit {
+        let state_dir = normalize(state_dir);
+        let mut saved = BTreeSet::from([state_dir.clone()]);
+        for path in paths {
+            self.add_tree(Disk { state_dir: &state_dir }, path);
+            saved.extend(Some(normalize(path)).filter(|path| self.entries.contains_key(path)));
+        }
+        let paths = saved.into_iter().collect();
+        SavedUnit { config: normalize(config), state_dir, paths, addresses: Vec::new() }
     }
 
     /// Adds `top`, and all that is below it.
@@ -123,6 +152,7 @@ impl Collector {
                 Ok(below) => pending.extend(below),
                 // A running process removes files.
                 Err(_) if is_gone(&path) => {}
+                Err(_) if self.optional.contains(&normalize(&path)) && !path.exists() => {}
                 Err(error) => {
                     self.problems.insert(format!("{} is missing: {error}", printable_path(&path)));
                 }
@@ -155,7 +185,10 @@ impl Collector {
             below = disk.list(path)?;
             below.retain(|path| !is_transient(&normalize(path), disk.state_dir));
         } else {
-            let bytes = disk.read(path)?;
+            let Some(bytes) = read_unless_archive(disk, path, &found)? else {
+                self.left_out.insert(format!("{}, another backup", path.display()));
+                return Ok(Vec::new());
+            };
             ensure!(
                 self.bytes + bytes.len() <= BACKUP_BYTES_MAX,
                 "a backup has at most {BACKUP_BYTES_MAX} bytes"
@@ -177,13 +210,28 @@ impl Collector {
     }
 }
 
+/// Returns the contents of a regular file; `None` if it is a backup.
+fn read_unless_archive(
+    disk: Disk<'_>,
+    path: &Path,
+    found: &Metadata,
+) -> anyhow::Result<Option<Zeroizing<Vec<u8>>>> {
+    if found.len() > BACKUP_FILE_BYTES_MAX && disk.is_archive(path)? {
+        return Ok(None);
+    }
+    Ok(Some(disk.read(path)?).filter(|bytes| !archive::is_archive(bytes)))
+}
+
+/// Whether nothing is at `path`, not even a link.
 fn is_gone(path: &Path) -> bool {
-    path.metadata().is_err_and(|error| error.kind() == ErrorKind::NotFound)
+    path.symlink_metadata().is_err_and(|error| error.kind() == ErrorKind::NotFound)
 }
 
 fn is_credential(path: &Path) -> bool {
     let is_inside = |path: &Path| CREDENTIALS_DIRECTORIES.iter().any(|top| path.starts_with(top));
-    is_inside(path) || path.canonicalize().is_ok_and(|real| is_inside(&real))
+    // While a unit is stopped, a link to its credential leads nowhere.
+    let real = path.canonicalize().or_else(|_| path.read_link());
+    is_inside(path) || real.is_ok_and(|real| is_inside(&real))
 }
 
 /// Whether `path` is a cache, or has a meaning only for the process that wrote it.

@@ -3,7 +3,7 @@
 
 use std::ffi::OsString;
 use std::fs::{DirBuilder, File, Metadata, Permissions};
-use std::io::{self, Write as _};
+use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
@@ -14,7 +14,7 @@ use nix::unistd::{Gid, Group, Uid, User, geteuid};
 use rustbalance_types::{bounded_file, no_follow, whole_file};
 use zeroize::Zeroizing;
 
-use super::archive::{SavedFile, normalize};
+use super::archive::{START_BYTES, SavedFile, is_archive, normalize};
 use crate::errors::Context as _;
 use crate::importers::escape::printable_path;
 use crate::limits::{BACKUP_ENTRIES_MAX, BACKUP_FILE_BYTES_MAX};
@@ -41,6 +41,15 @@ impl Disk<'_> {
             Ok(STANDARD.encode(bytes.as_slice()))
         })?);
         Ok(Zeroizing::new(STANDARD.decode(text.as_bytes())?))
+    }
+
+    /// Whether a regular file of any size is a backup.
+    pub(super) fn is_archive(self, path: &Path) -> anyhow::Result<bool> {
+        self.user(path)?.run(path, |path| {
+            let mut start = Zeroizing::new(Vec::new());
+            bounded_file::open_regular(path)?.take(START_BYTES).read_to_end(&mut start)?;
+            Ok(is_archive(&start))
+        })
     }
 
     /// Returns the paths in a directory.
@@ -111,10 +120,18 @@ pub(super) fn entry(path: &Path, found: &Metadata) -> SavedFile {
     }
 }
 
-/// Renames `path` to the first free one of `PATH.EXTENSION-1`, `-2` and so on, and returns that.
-pub(super) fn move_aside(path: &Path, extension: &str) -> io::Result<PathBuf> {
-    let mut names = (1..=BACKUP_ENTRIES_MAX)
-        .map(|number| path.with_added_extension(format!("{extension}-{number}")));
+/// Renames `path` to the first free one of `PATH.LABEL-1`, `-2` and so on, and returns that.
+///
+/// The keys of an address keep their extension, by which `vault wipe` finds them. Any other file
+/// must lose it, or it would still admit a client or be a unit's configuration.
+pub(super) fn move_aside(path: &Path, label: &str) -> io::Result<PathBuf> {
+    let extension = path.extension().and_then(|extension| extension.to_str());
+    let extension = extension
+        .filter(|extension| matches!(*extension, "key" | "periods") && !path.ends_with("node.key"));
+    let mut names = (1..=BACKUP_ENTRIES_MAX).map(|number| match extension {
+        Some(extension) => path.with_extension(format!("{label}-{number}.{extension}")),
+        None => path.with_added_extension(format!("{label}-{number}")),
+    });
     let free = names.find(|name| name.symlink_metadata().is_err());
     let free = free.ok_or(io::ErrorKind::AlreadyExists)?;
     std::fs::rename(path, &free)?;

@@ -7,7 +7,7 @@
 mod owners;
 
 use std::fs::{File, TryLockError};
-use std::io::{self, BufReader};
+use std::io::{self, BufReader, IsTerminal as _};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -20,7 +20,7 @@ use zeroize::Zeroizing;
 use super::addresses::SavedKey;
 use super::archive::{Archive, Manifest, SavedFile, SavedUnit, normalize};
 use super::disk::Disk;
-use super::{STANDARD_STREAM, command_line};
+use super::{advice_with, command_line, is_stream};
 use crate::errors::Context as _;
 use crate::importers::escape::{printable, printable_path};
 use crate::output::{finish, print_stdout};
@@ -47,7 +47,7 @@ pub(crate) struct RestoreArgs {
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
 
-    /// Replace files that differ, and keep each as NAME.before-restore-N
+    /// Replace files that differ, and keep each with before-restore-N in its name
     #[arg(long)]
     replace: bool,
 }
@@ -55,6 +55,8 @@ pub(crate) struct RestoreArgs {
 /// An entry that the disk lacks.
 struct RestoreStep<'a> {
     entry: SavedFile,
+    /// The configuration of the process that it belongs to.
+    config: &'a Path,
     disk: Disk<'a>,
     present: Present,
 }
@@ -91,10 +93,14 @@ fn restore(args: &RestoreArgs) -> anyhow::Result<()> {
     ensure!(
         args.replace || differing.is_empty(),
         "nothing was restored, because these files differ from the backup of {}:\n{differing}\
-         To replace them, and keep each as NAME.before-restore-N, run `{} --replace`. That undoes \
-         the removals of clients and the evictions since the backup.",
+         To replace them, and keep each under another name, {}. That undoes the removals of \
+         clients and the evictions since the backup.",
         printable(&manifest.time),
-        command_line("restore", &args.file, args.config.as_deref())
+        advice_with(
+            &args.file,
+            &command_line("restore", &args.file, args.config.as_deref()),
+            " --replace"
+        )
     );
     let (files, directories): (Vec<&RestoreStep<'_>>, Vec<&RestoreStep<'_>>) =
         steps.iter().partition(|step| step.entry.contents.is_some());
@@ -119,7 +125,11 @@ fn restore(args: &RestoreArgs) -> anyhow::Result<()> {
 
 fn read(file: &Path) -> anyhow::Result<Archive> {
     let shown = printable_path(file);
-    let archive = if file == Path::new(STANDARD_STREAM) {
+    let archive = if is_stream(file) {
+        ensure!(
+            !io::stdin().is_terminal(),
+            "- reads the archive from a pipe; name its file instead"
+        );
         Archive::read(io::stdin().lock())
     } else {
         let input = File::open(file).with_context(|| format!("cannot read {shown}"))?;
@@ -128,10 +138,14 @@ fn read(file: &Path) -> anyhow::Result<Archive> {
     // The error may quote bytes of the file.
     let archive = archive.map_err(|error| printable(&error.to_string()));
     archive.with_context(|| format!("{shown} is no usable backup"))?.with_context(|| {
+        let advice = if is_stream(file) {
+            "send it to `tar --extract --backup=numbered -C /`".to_owned()
+        } else {
+            format!("run `tar --extract --backup=numbered --file {} -C /`", shell::path(file))
+        };
         format!(
             "{shown} was not written by this program; if you have made it with tar, stop the \
-             service and run `tar --extract --backup=numbered --file {} -C /`",
-            shell::path(file)
+             service and {advice}"
         )
     })
 }
@@ -142,12 +156,16 @@ fn select(manifest: &mut Manifest, config: &Path, file: &Path) -> anyhow::Result
     let known: Vec<_> = manifest.units.iter().map(|unit| printable_path(&unit.config)).collect();
     manifest.units.retain(|unit| unit.config == config);
     manifest.shared.clear();
+    let advice = if is_stream(file) {
+        "repeat your whole command without --config".to_owned()
+    } else {
+        format!("run `{}`", command_line("restore", file, None))
+    };
     ensure!(
         !manifest.units.is_empty(),
-        "the backup has {}, but not {}; to restore all that it has, run `{}`",
+        "the backup has {}, but not {}; to restore all that it has, {advice}",
         known.join(", "),
-        printable_path(&config),
-        command_line("restore", file, None)
+        printable_path(&config)
     );
     Ok(())
 }
@@ -182,8 +200,7 @@ fn make_lock(archive: &Archive, state_dir: &Path) -> anyhow::Result<Option<File>
     lock(state_dir)
 }
 
-/// Returns what has to be written, in order. The configurations come before the other files and the
-/// keys after them, so a start after an interruption serves no address without its protections.
+/// Returns what has to be written, in order.
 fn plan(archive: &Archive) -> anyhow::Result<Vec<RestoreStep<'_>>> {
     let manifest = &archive.manifest;
     let is_needed = |parent: &&SavedFile| {
@@ -200,14 +217,30 @@ fn plan(archive: &Archive) -> anyhow::Result<Vec<RestoreStep<'_>>> {
         let disk = Disk { state_dir: &unit.state_dir };
         if let Some(present) = compare(entry, disk, entry.path == unit.config) {
             let entry = owners::localize(entry, archive, disk.state_dir)?;
-            steps.push(RestoreStep { entry, disk, present });
+            steps.push(RestoreStep { entry, config: &unit.config, disk, present });
         }
     }
-    steps.sort_by_cached_key(|RestoreStep { entry, .. }| {
-        let is_config = manifest.units.iter().any(|unit| unit.config == entry.path);
-        (KeyContents::of(entry.bytes()).is_some(), !is_config, entry.path.clone())
-    });
+    steps.sort_by_cached_key(|step| (stage(&step.entry, manifest), step.entry.path.clone()));
     Ok(steps)
+}
+
+/// Returns the rank of `entry` in the order of writing, which is safe for a start after an
+/// interruption. The package's configuration finds no key without the record of its protections,
+/// and a restored configuration finds all its keys, so it generates none.
+fn stage(entry: &SavedFile, manifest: &Manifest) -> u8 {
+    let is_in_state = |unit: &SavedUnit| entry.path.parent() == Some(unit.state_dir.as_path());
+    let name = entry.path.file_name().unwrap_or_default().to_string_lossy();
+    let is_record = manifest.units.iter().any(is_in_state)
+        && (name == "served.json" || name.starts_with("address-") && !name.contains('.'));
+    if entry.contents.is_none() || is_record {
+        0
+    } else if KeyContents::of(entry.bytes()).is_some() {
+        1
+    } else if manifest.units.iter().all(|unit| unit.config != entry.path) {
+        2
+    } else {
+        3
+    }
 }
 
 /// Returns what is at the path of `entry`; `None` if that equals the entry.
@@ -235,8 +268,29 @@ impl RestoreStep<'_> {
         if let Some(kept) = self.disk.write(&self.entry, self.present == Present::PackageFile)? {
             let path = printable_path(&self.entry.path);
             print_stdout(&format!("replaced {path}; kept as {}\n", printable_path(&kept)));
+            self.warn_of_plain_key(&kept);
         }
         Ok(())
+    }
+
+    /// Warns if one of the entry and the file that it has replaced is sealed, and the other plain.
+    fn warn_of_plain_key(&self, kept: &Path) {
+        use KeyContents::{Credentials, Master, Placeholder, Sealed};
+        let path = printable_path(&self.entry.path);
+        let replaced = self.disk.read(kept).ok().and_then(|bytes| KeyContents::of(&bytes));
+        match (replaced, KeyContents::of(self.entry.bytes())) {
+            (Some(Sealed | Placeholder), Some(Master(_) | Credentials(_))) => eprintln!(
+                "rustbalance: warning: {path} was sealed, and is plain now; to seal it again, \
+                 start the service and run `rustbalance vault seal --config {}`",
+                shell::path(self.config)
+            ),
+            (Some(Master(_) | Credentials(_)), Some(Sealed | Placeholder)) => eprintln!(
+                "rustbalance: warning: {path} is sealed now, but the file that it has replaced is \
+                 plain; if the sealed one opens and has the same address, run `shred --remove {}`",
+                shell::path(kept)
+            ),
+            _ => {}
+        }
     }
 }
 
@@ -262,6 +316,12 @@ fn warn(manifest: &Manifest, steps: &[RestoreStep<'_>]) {
     let clients = paths_of(steps, is_client);
     if !clients.is_empty() {
         eprint!("rustbalance: warning: these clients were put back:\n{clients}");
+    }
+    if !manifest.problems.is_empty() {
+        eprintln!("rustbalance: warning: the backup is incomplete:");
+        for line in manifest.problems.iter().flat_map(|problem| problem.lines()) {
+            eprintln!("  {}", printable(line));
+        }
     }
     if manifest.addresses().any(|listed| !listed.has_key()) {
         eprintln!("rustbalance: warning: the backup lacks a master key; bring it before the start");

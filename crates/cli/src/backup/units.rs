@@ -15,6 +15,7 @@ use crate::package::{self, PACKAGE_FILE};
 #[derive(Default)]
 pub(super) struct BackupUnits {
     pub(super) all: Vec<BackupUnit>,
+    pub(super) broken: Vec<BrokenUnit>,
     /// The directories that belong to no single process.
     pub(super) shared: Vec<PathBuf>,
     /// A line for each directory that is left out.
@@ -27,6 +28,13 @@ pub(super) struct BackupUnits {
 pub(super) struct BackupUnit {
     pub(super) file: PathBuf,
     pub(super) config: FullConfig,
+}
+
+/// A unit of the package whose configuration cannot be read.
+pub(super) struct BrokenUnit {
+    pub(super) file: PathBuf,
+    /// The directory that the unit has by default.
+    pub(super) state_dir: PathBuf,
 }
 
 impl BackupUnits {
@@ -54,20 +62,25 @@ impl BackupUnits {
         for file in files {
             match BackupUnit::of_package(&file) {
                 Ok(unit) => units.all.push(unit),
-                Err(error) => units.problems.push(format!(
-                    "the keys and the state of {} are missing: {error}",
-                    printable_path(&file)
-                )),
+                Err(error) => {
+                    units.problems.push(format!(
+                        "the files that {} names may be missing: {error}",
+                        printable_path(&file)
+                    ));
+                    let state_dir = package::instance_state_dir(&file)
+                        .unwrap_or_else(|| PathBuf::from(SYSTEM_STATE_DIR));
+                    units.broken.push(BrokenUnit { file, state_dir });
+                }
             }
         }
-        ensure!(!units.all.is_empty(), "{}", units.problems.join("\n"));
         // A wrong configuration, or a unit's `LoadCredential=`, may name a passphrase in there.
         let has_credential =
             |unit: &BackupUnit| matches!(unit.config.vault.unlock, Unlock::Credential(_));
         if units.problems.is_empty() && !units.all.iter().any(has_credential) {
             units.shared.push(directory.to_owned());
         } else {
-            units.left_out.push(format!("other files in {}", directory.display()));
+            let shown = directory.display();
+            units.left_out.push(format!("other files in {shown}, since one may be a passphrase"));
         }
         units.name_other_state_dirs();
         Ok(units)
@@ -79,10 +92,25 @@ impl BackupUnits {
         for path in paths_in(system.parent().unwrap_or(system)) {
             let name = path.to_string_lossy();
             let is_state = path == system || name.starts_with(&format!("{SYSTEM_STATE_DIR}-"));
-            if is_state && self.all.iter().all(|unit| unit.config.state_dir != path) {
+            let is_used = self.all.iter().any(|unit| unit.config.state_dir == path)
+                || self.broken.iter().any(|unit| unit.state_dir == path);
+            if is_state && !is_used {
                 self.left_out.push(format!("{name}, which no configuration uses"));
             }
         }
+    }
+}
+
+impl BrokenUnit {
+    /// Returns the paths of all strings in the file that could be the value of `[vault] unlock`.
+    pub(super) fn unlock_files(&self) -> Vec<PathBuf> {
+        let text = std::fs::read(&self.file).unwrap_or_default();
+        String::from_utf8_lossy(&text)
+            .split(['"', '\'', '\n'])
+            .filter_map(|part| part.strip_prefix("file:").or(part.strip_prefix("identity:")))
+            .filter(|path| !path.is_empty())
+            .map(|path| self.file.with_file_name(path))
+            .collect()
     }
 }
 
@@ -110,13 +138,19 @@ impl BackupUnit {
         [self.file.clone()].into_iter().chain(named).collect()
     }
 
+    /// Returns the file of each service's master key or credentials.
+    pub(super) fn key_files(&self) -> impl Iterator<Item = PathBuf> {
+        self.config.services.iter().map(|service| {
+            service.credentials_path.clone().unwrap_or_else(|| self.config.key_file(service))
+        })
+    }
+
     /// Returns the paths that the process uses if they exist. The keys come first, so that they are
     /// in the archive even if it reaches a limit.
     pub(super) fn implied_paths(&self) -> Vec<PathBuf> {
         let config = &self.config;
         let mut paths = Vec::new();
-        for service in &config.services {
-            let key = service.credentials_path.clone().unwrap_or_else(|| config.key_file(service));
+        for key in self.key_files() {
             // C tor's clients beside a key keep the service from being served in public.
             let clients = key.with_file_name("authorized_clients");
             paths.extend([sealed_address_file(&key), key, clients]);
