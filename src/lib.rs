@@ -138,6 +138,7 @@ pub mod status {
         ReloadStatus, RouletteLevel, RouletteState, RouletteStatus, SelectionEvent,
         SelectionEventKind, SelectionReason, ServiceState, ServiceStatus, ServingLevel,
         ServingStatus, ServingStep, TurboStatus, UploadCounts, VaultStatus, VerificationStatus,
+        WithheldService,
     };
     #[doc(inline)]
     pub use rustbalance_types::histogram::{Durations, Percentiles};

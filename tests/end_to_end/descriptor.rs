@@ -61,8 +61,11 @@ fn a_renamed_service_knows_its_descriptors_after_a_reload_an_upgrade_and_a_resta
         assert!(main["verification"]["checks_total"].number() >= 1, "{main:#}");
     };
     let service = Config::new().start(lab());
-    service.reload(&named("shop"));
-    service.wait_for_main("the new name is published", 90, |main| main["name"] == "shop");
+    service.configure(&named("shop"));
+    service.ask("reload");
+    service.wait_for("the reload is published", 90, |status| {
+        status["reload"]["unpublished"].list().is_empty()
+    });
     assert_no_alarm(&service);
     service.configure(&named("blog"));
     let new = service.upgrade();

@@ -41,7 +41,7 @@ fn an_address_that_went_through_a_proxy_is_served_directly_only_with_direct_link
     let other = hello().service("name = 'other'").start_offline_in(&place);
     other.run("service add --port 80=unix:app.sock --key state/main.key").fails(1, &[DIRECT]);
     drop(other);
-    hello().with(DIRECT).start_offline_in(&place);
+    hello().service("key = 'state/main.key'").with(DIRECT).start_offline_in(&place);
 
     place.write("state/served.json", "{");
     assert_no_start(&place, &["served.json"]);
@@ -230,6 +230,18 @@ fn a_list_of_clients_has_its_services_name_at_once_after_a_change_of_key() {
     reload(&process, private().service("key = 'state/main.key'")).ok();
     assert_lacks(&process.ask("client list"), &["alice"]);
     assert_has(&process.ask("client list"), &["bob"]);
+}
+
+#[test]
+fn a_command_means_the_service_that_has_the_name_now() {
+    let process = private().start_offline();
+    process.place.new_key("new.key");
+    // Without a Tor network, the renamed service's first generation stays.
+    let further = service("main", "key = 'new.key'\nclients.directory = 'others'");
+    reload(&process, private().service(RENAMED).with(further)).ok();
+    process.ask("client add alice --service main");
+    assert_eq!(process.ask("client list --json --service renamed"), "[]");
+    assert_has(&process.ask("client list --service main"), &["alice"]);
 }
 
 #[test]

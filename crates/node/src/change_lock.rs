@@ -9,8 +9,8 @@ use std::sync::MutexGuard;
 use rustbalance_admin::{AdminError, AdminErrorKind};
 use rustbalance_types::sync::Mutex;
 
+use crate::make_error::MakeError;
 use crate::run_command::ChangeKind;
-use crate::services::registry::MakeError;
 
 /// Why the set of services was not changed.
 #[derive(Debug, thiserror::Error)]

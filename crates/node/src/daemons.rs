@@ -192,8 +192,8 @@ impl Daemons {
     pub(crate) fn listener_configs(&self) -> Vec<ListenConfig> {
         let mut names: Vec<String> = Vec::new();
         for service in self.registry.all_configured() {
-            if !names.iter().any(|name| name == service.name()) {
-                names.push(service.name().to_owned());
+            if !names.iter().any(|name| name == service.first_name()) {
+                names.push(service.first_name().to_owned());
             }
         }
         let listen = |number: u16, name: &String| ListenConfig {
@@ -221,7 +221,10 @@ impl Daemons {
     ) -> Option<BackendAddress> {
         let is_its_daemon = |number: &u16| external.config == daemon_config(*number);
         let number = self.numbers().into_iter().find(is_its_daemon)?;
-        Some(BackendAddress::Unix(CtorConfig::socket(&self.directory(number), service.name())))
+        Some(BackendAddress::Unix(CtorConfig::socket(
+            &self.directory(number),
+            service.first_name(),
+        )))
     }
 
     /// The status of each daemon: its name, and the guards to which it has links.
@@ -363,7 +366,7 @@ impl Daemons {
         let mut services = self.registry.configured();
         // The daemon keeps serving a removed service until that service has left the registry.
         for shared in self.registry.all_configured() {
-            if !services.iter().any(|listed| listed.name() == shared.name()) {
+            if !services.iter().any(|listed| listed.first_name() == shared.first_name()) {
                 services.push(shared);
             }
         }
@@ -406,14 +409,18 @@ impl Daemons {
                 });
             }
             DaemonReport::NoDescriptor { name } => {
-                for (shared, external) in externals.filter(|(shared, _)| shared.name() == *name) {
+                for (shared, external) in
+                    externals.filter(|(shared, _)| shared.first_name() == *name)
+                {
                     shared.service.table.set_external_points(&external, Vec::new(), None);
                 }
             }
             DaemonReport::Descriptor { name, address, text } => {
                 let reader = readers.entry((*name).to_owned()).or_default();
                 let points = reader.read(address, text, stack);
-                for (shared, external) in externals.filter(|(shared, _)| shared.name() == *name) {
+                for (shared, external) in
+                    externals.filter(|(shared, _)| shared.first_name() == *name)
+                {
                     match &points {
                         Ok(ManagedPoints { points, congestion_control: offered }) => {
                             shared.service.table.set_external_points(
@@ -441,7 +448,7 @@ impl Daemons {
 /// Build the configuration with which a daemon serves a service. The ports and stream limits come
 /// from the proxy of that service.
 fn service_config(settings: &DaemonSettings, shared: &ServiceShared) -> Carried {
-    let name = shared.name();
+    let name = shared.first_name();
     let service_settings = &shared.service.settings;
     let socket = CtorConfig::socket(&settings.directory, name);
     let port = |(first, last)| HiddenPort { first, last, socket: socket.clone() };

@@ -19,6 +19,7 @@ pub(crate) mod admin_sockets;
 #[cfg(not(feature = "admin"))]
 #[path = "preflight/no_admin_sockets.rs"]
 pub(crate) mod admin_sockets;
+pub(crate) mod compare;
 pub(crate) mod keys;
 mod network;
 pub mod state_files;

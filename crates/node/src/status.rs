@@ -100,8 +100,7 @@ fn services_in_order(components: &Components) -> Vec<(Arc<ServiceShared>, Addres
     let config = Arc::clone(&components.config.borrow());
     let mut served = components.registry.served_with_counts();
     served.sort_by_cached_key(|(shared, _)| {
-        // After a reload, an older generation's `config` has the service's new name.
-        let name = shared.config.lock().settings.name.clone();
+        let name = shared.name();
         let place = config.services.iter().position(|service| service.settings.name == name);
         place.unwrap_or(usize::MAX)
     });
@@ -284,7 +283,7 @@ fn service_status(
     let wanted = wanted + components.cluster.silent_instances(shared);
     let keys = Arc::clone(&shared.keys.borrow());
     let mut status = ServiceStatus::default();
-    status.name = shared.service.settings.name.clone();
+    status.name = shared.name().to_owned();
     status.onion = shared.onion.clone();
     status.state = state;
     status.reason = reason;

@@ -18,7 +18,7 @@
 //! | [`Stacks`] | arti's managers, and their circuit rate limit | their own core; `lifecycle` |
 //! | [`Bootstrap`] | the progress of the directory download | control core |
 //! | [`ServiceRegistry`] | the running services | `start`, `reload`; control core |
-//! | [`Recorder`] | the withheld services; the addresses' records | `start`, `reload`; control core |
+//! | [`Recorder`] | the withheld services; `served.json` | `start`, `reload`; control core |
 //! | [`AddedServices`] | the services added at run time | `Running`; admin handler; control port |
 //! | [`Instances`] | every service's instances in this process | `start`; `Turbo` |
 //! | [`ChangeLock`] | the right to change services | each change; `lifecycle` gives its rule |
@@ -41,10 +41,10 @@ use crate::keys::vault::Vault;
 use crate::memory::Memory;
 use crate::network::bootstrap::Bootstrap;
 use crate::network::stacks::Stacks;
+use crate::recorder::Recorder;
 use crate::run_command::RunCommand;
 use crate::services::hostname_files::HostnameFiles;
 use crate::services::registry::ServiceRegistry;
-use crate::services::served::recorder::Recorder;
 use crate::traffic::listeners::Listeners;
 use crate::turbo::Turbo;
 use rustbalance_config::FullConfig;

@@ -1,5 +1,5 @@
-//! Sentences on what needs the operator although no running service has failed for it. `status`, `top`, the
-//! dashboard and `doctor` show them.
+//! Sentences on what needs the operator although no running service has failed for it. `status`,
+//! `top`, the dashboard and `doctor` show them.
 
 use crate::FullStatus;
 

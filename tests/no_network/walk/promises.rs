@@ -205,7 +205,9 @@ impl Walk {
         let address = self.address(served);
         address.is_of_cluster |= has_cluster;
         let is_of_cluster = address.is_of_cluster;
-        let is_node = || self.status()["cluster"]["id"].is_string();
+        // A node that waits for the others publishes nothing, and need not be in the cluster yet.
+        let is_node =
+            || !self.status()["cluster"].is_null() && self.place.has("state/cluster.json");
         if is_of_cluster && !(has_cluster && shows(is_node)) {
             self.report(2, "a node serves its cluster's address alone", &served.table.name);
         }

@@ -14,8 +14,8 @@ use crate::lifecycle::Lifecycle;
 use crate::lifecycle::context::ProcessContext;
 use crate::lifecycle::upgrade::OldProcess;
 use crate::limits;
+use crate::recorder::Recorder;
 use crate::services::registry::ServiceRegistry;
-use crate::services::served::recorder::Recorder;
 use crate::traffic::listeners::Listeners;
 use crate::traffic::{admission, backends, circuits};
 
@@ -192,8 +192,8 @@ mod tests {
     use crate::keys::vault::Vault;
     use crate::lifecycle::machine::LifecycleMachine;
     use crate::lifecycle::steps::StepOutcome;
+    use crate::preflight::compare::AddressComparison;
     use crate::services::registry::testing::{keys, registry, settings};
-    use crate::services::served::compare::Comparison;
 
     /// A thread plays the old process.
     #[test]
@@ -224,7 +224,7 @@ mod tests {
             ConfigBuilder::new(directory.path()).build_full().expect("the defaults are valid");
         let config = watch::channel(Arc::new(config)).1;
         let recorder =
-            Recorder::new(&registry, &vault, &change_lock, config, Comparison::default());
+            Recorder::new(&registry, &vault, &change_lock, config, AddressComparison::default());
         let commands = TrafficCommands {
             listeners: Arc::new(Listeners::new(1, PassedSockets::default(), &registry, &daemons)),
             registry,

@@ -237,7 +237,11 @@ impl SealedKeysContext<'_> {
             }
             return Ok(keys);
         }
-        if let Some(running) = self.served.iter().find(|shared| shared.name() == name) {
+        let address = address_of(config, service, &found);
+        let is_same = |shared: &&Arc<ServiceShared>| {
+            shared.name() == name && address.is_none_or(|known| known.to_string() == shared.onion)
+        };
+        if let Some(running) = self.served.iter().find(is_same) {
             let keys = Arc::clone(&running.keys.borrow());
             return match *keys {
                 ServiceKeys::Locked(_) => Ok(keys),
@@ -248,7 +252,7 @@ impl SealedKeysContext<'_> {
             };
         }
         let key_source = source(config, service);
-        let Some(address) = address_of(config, service, &found) else {
+        let Some(address) = address else {
             return Err(format!(
                 "service {name:?}: its keys are sealed, and its address is not known: put the file \
                  beside them that `rustbalance key seal` has made ({}), or start it once with its \

@@ -27,12 +27,12 @@ use rustbalance_status::Engine;
 use super::wanted_services::wanted_services;
 use crate::error::{Cause, Error, ErrorKind};
 use crate::notice::Notice;
+use crate::preflight::compare::RunningServices;
 use crate::preflight::keys::{CheckedKeys, MayWithhold, check_keys};
 use crate::preflight::{address_warnings, unused_socket_warnings};
 use crate::services::added::invalid;
 use crate::services::clients::private_key_problems;
 use crate::services::handlers::missing_handlers;
-use crate::services::served::compare::RunningServices;
 use crate::status::full_status;
 use crate::wiring::Components;
 
@@ -337,7 +337,7 @@ mod tests {
         assert_eq!(changes.expect("it serves"), expected);
         let all = process.registry.all();
         let commands: Vec<_> =
-            all.iter().map(|generation| (generation.name(), generation.command())).collect();
+            all.iter().map(|generation| (generation.first_name(), generation.command())).collect();
         let serve = RunCommand::Serve;
         let expected = [("a", RunCommand::Drain), ("b", serve), ("new", serve), ("a", serve)];
         assert_eq!(commands, expected);

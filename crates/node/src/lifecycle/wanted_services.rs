@@ -3,8 +3,8 @@
 
 use crate::keys::receiving::ReceivingService;
 use crate::keys::vault::SealedKeysContext;
+use crate::preflight::compare::AddressComparison;
 use crate::preflight::keys::CheckedKeys;
-use crate::services::served::compare::Comparison;
 use rustbalance_config::FullConfig;
 use rustbalance_vault::FileProtection;
 use rustbalance_vault::unlock::Found;
@@ -20,7 +20,7 @@ pub(crate) struct WantedServices {
     /// All services with `key = "cluster"`, even those whose keys have arrived.
     pub(crate) receiving: Vec<ReceivingService>,
     /// Has the services that are withheld, which are in neither list.
-    pub(crate) comparison: Comparison,
+    pub(crate) comparison: AddressComparison,
 }
 
 impl WantedServices {
@@ -30,7 +30,7 @@ impl WantedServices {
 }
 
 /// Returns the configured services, and generates missing keys. `sealed_keys` decides whether a
-/// service can run although its encrypted key file could not be opened. With `is_upgrade`, none can.
+/// service can run although its encrypted key file could not be opened. In an upgrade, none can.
 pub(crate) fn wanted_services(
     config: &FullConfig,
     CheckedKeys { keys, comparison }: CheckedKeys,

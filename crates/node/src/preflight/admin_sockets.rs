@@ -11,7 +11,7 @@ use rustbalance_types::socket_file;
 use rustbalance_types::state_dir::StateDirError;
 
 use crate::error::Cause;
-use crate::services::served::compare::RunningServices;
+use crate::preflight::compare::RunningServices;
 
 fn is_socket_in_state_dir(config: &FullConfig) -> bool {
     config.admin_socket().parent() == Some(&*config.state_dir)

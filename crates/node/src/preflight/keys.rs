@@ -1,4 +1,4 @@
-//! Reads the services' keys, and has the configuration [compared](crate::services::served::compare)
+//! Reads the services' keys, and has the configuration [compared](crate::preflight::compare)
 //! with the addresses that were served. Writes nothing.
 
 use std::collections::HashMap;
@@ -10,15 +10,15 @@ use rustbalance_vault::unlock::{Found, Unlocker};
 use super::state_files::full_disk_warning;
 use super::{KEY, Lasts, STATE_DIR, StartProblem};
 use crate::keys::vault::{address_of, source};
+use crate::preflight::compare::{AddressComparison, RunningServices, compare};
 use crate::services::clients;
-use crate::services::served::compare::{Comparison, RunningServices, compare};
-use crate::services::served::{ServedAddresses, Stems};
+use crate::services::served::{FileStems, ServedAddresses};
 
 /// The keys of a configuration, and the services that must not be served with them.
 pub(crate) struct CheckedKeys {
     /// The keys of each service; `None` for a service that has no key yet.
     pub(crate) keys: Vec<Option<Found>>,
-    pub(crate) comparison: Comparison,
+    pub(crate) comparison: AddressComparison,
 }
 
 /// Which services may be withheld while the others are served.
@@ -108,7 +108,11 @@ pub(crate) fn check_keys(
 }
 
 /// Returns the stems of the files that a service has in the state directory.
-pub(super) fn stems(config: &FullConfig, served: &ServedAddresses, of: &ServiceConfig) -> Stems {
+pub(super) fn stems(
+    config: &FullConfig,
+    served: &ServedAddresses,
+    of: &ServiceConfig,
+) -> FileStems {
     let found = load(config, of, &Unlocker::closed()).ok().flatten();
     let onion = onion_of(config, of, found.as_ref()).unwrap_or_default();
     served.stems(&config.state_dir, &of.settings.name, &onion)

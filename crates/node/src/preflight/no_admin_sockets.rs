@@ -4,7 +4,7 @@
 use rustbalance_config::FullConfig;
 
 use crate::error::Cause;
-use crate::services::served::compare::RunningServices;
+use crate::preflight::compare::RunningServices;
 
 pub(crate) fn check_socket(_: &FullConfig) -> Result<(), String> {
     Ok(())

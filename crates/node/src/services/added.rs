@@ -22,7 +22,7 @@ use std::sync::{Arc, MutexGuard};
 use crate::change_lock::ChangeLock;
 use crate::run_command::{ChangeKind, RunCommand};
 use crate::services::registry::{KeyedService, ServiceRegistry, ServiceShared};
-use crate::services::served::{ServedAddresses, compare};
+use crate::services::served::{ServedAddresses, protections};
 use rustbalance_admin::{AdminError, AdminErrorKind};
 use rustbalance_config::{FullConfig, ServiceConfig, check_added};
 use rustbalance_onion::FileMask;
@@ -177,7 +177,7 @@ impl AddedServices {
         if !is_new_key {
             let onion = checked.keys.onion_address().to_string();
             let refusal = ServedAddresses::load(&common.state_dir).map_or_else(Some, |served| {
-                compare::refusal(&served, &common.state_dir, &checked.config, &onion)
+                protections::refusal(&served, &common.state_dir, &checked.config, &onion)
             });
             if let Some(text) = refusal {
                 return Err(AdminError::invalid(vec![text]));

@@ -10,6 +10,7 @@
 
 mod counting;
 mod files;
+mod name;
 #[cfg(test)]
 pub(crate) mod testing;
 
@@ -20,7 +21,7 @@ use std::sync::atomic::AtomicBool;
 
 use rustbalance_config::ServiceConfig;
 use rustbalance_onion::config::RemoteConfig;
-use rustbalance_onion::publish::revision::{RevisionError, Revisions, revisions_file};
+use rustbalance_onion::publish::revision::{Revisions, revisions_file};
 use rustbalance_onion::service::permit::Reason;
 use rustbalance_onion::status::PublisherStatus;
 use rustbalance_onion::{
@@ -41,10 +42,12 @@ use rustbalance_vault::ServiceKeys;
 use tokio::sync::watch;
 
 use self::counting::EndedCounts;
+use self::name::CurrentName;
 use crate::list_tasks::for_each;
+use crate::make_error::MakeError;
 use crate::run_command::RunCommand;
 use crate::services::counts::SwapRecord;
-use crate::services::served::{self, Inherited, Stems};
+use crate::services::served::{self, FileStems, Inherited};
 use crate::services::test_circuits::TestCircuits;
 
 /// The state that all services share.
@@ -70,17 +73,6 @@ pub struct Common {
 pub(crate) struct KeyedService {
     pub(crate) config: ServiceConfig,
     pub(crate) keys: Arc<ServiceKeys>,
-}
-
-/// Why a service cannot be made.
-#[derive(Debug, thiserror::Error)]
-pub enum MakeError {
-    /// Its revision counters cannot be read.
-    #[error(transparent)]
-    Revisions(#[from] RevisionError),
-    /// Its address would lose a protection.
-    #[error("{0}")]
-    Withheld(String),
 }
 
 /// Where a service comes from.
@@ -110,6 +102,7 @@ pub struct ServiceShared {
     pub(crate) test_circuits: Arc<TestCircuits>,
     /// Hydra's swaps of instances. All generations of one address share the record.
     pub(crate) swaps: Arc<Mutex<SwapRecord>>,
+    name: CurrentName,
     /// The address, `<56 characters>.onion`.
     pub onion: String,
     /// Whether the service was added at run time. Such a service has one generation, and no
@@ -119,7 +112,7 @@ pub struct ServiceShared {
     /// run time.
     pub directory: PathBuf,
     /// The stems of those files' names. Written by [`ServiceRegistry::name_client_lists`].
-    pub(crate) stems: Mutex<Stems>,
+    pub(crate) stems: Mutex<FileStems>,
     mask: FileMask,
     /// Set when a controller removes the service. It then refuses new streams, and its open streams
     /// have no time limit.
@@ -209,6 +202,7 @@ impl ServiceShared {
             proxy,
             test_circuits: older.map_or_else(Arc::default, |old| Arc::clone(&old.test_circuits)),
             swaps: older.map_or_else(Arc::default, |old| Arc::clone(&old.swaps)),
+            name: CurrentName::new(&config.settings.name),
             onion,
             is_added,
             directory,
@@ -259,8 +253,14 @@ impl ServiceShared {
         self.control_part.lock().take()
     }
 
-    /// The service's name in configuration, log and status.
+    /// The service's name in configuration, commands, log and status. A rename reaches all
+    /// generations at once, since the old name may mean another service from then on.
     pub fn name(&self) -> &str {
+        self.name.get()
+    }
+
+    /// The name with which this generation began, and by which the C tor daemons know it.
+    pub(crate) fn first_name(&self) -> &str {
         &self.service.settings.name
     }
 
@@ -371,6 +371,7 @@ pub(crate) fn reconfigure(generations: &[Arc<ServiceShared>], config: &ServiceCo
     // The modules `hostname_files` and `recorder` read this copy.
     for generation in generations {
         *generation.config.lock() = config.clone();
+        generation.name.set(&settings.name);
     }
 }
 

@@ -4,16 +4,15 @@
 //! | module | job |
 //! |---|---|
 //! | this file | the [`AddressRecord`], and what a service adds to it before its first client |
-//! | [`compare`] | compares a configuration with the records |
-//! | [`recorder`] | keeps the records of the running services up to date |
+//! | [`protections`] | compares a service's protections with its record |
 //! | [`files`] | finds an address's files, whatever its service is called now |
 //! | [`stored`] | the format of `served.json` |
 //!
-//! A service that is added at run time is compared with the records, but never gets one.
+//! `preflight::compare` judges a whole configuration, and the `recorder` keeps the records of the
+//! running services up to date. A service that is added at run time is only compared.
 
-pub(crate) mod compare;
 pub(crate) mod files;
-pub(crate) mod recorder;
+pub(crate) mod protections;
 mod stored;
 
 use std::collections::BTreeMap;
@@ -31,7 +30,7 @@ const REVEALED: &str = "not anonymous: this address was served in single onion m
                         location may be known for good; only a new key hides it";
 
 /// Held while a thread reads, changes and writes `served.json`.
-static WRITING: Mutex<()> = Mutex::new(());
+pub(crate) static WRITING: Mutex<()> = Mutex::new(());
 
 /// How an address was served.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,7 +48,7 @@ enum ServedMode {
 /// `private` and `route` never fall, and the configuration has to give them up at every start. So
 /// a reload or an upgrade that fails after it has written the record has lost no protection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct AddressRecord {
+pub(crate) struct AddressRecord {
     mode: ServedMode,
     /// Whether it was served anonymously after single onion mode.
     is_revealed: bool,
@@ -58,28 +57,28 @@ struct AddressRecord {
     /// The route of its links that has hidden the machine best.
     route: LinkRoute,
     /// The stem of its publisher's [`files`]. A release up to 0.6.0 named them after the service.
-    stem: Option<String>,
+    pub(crate) stem: Option<String>,
     /// `None` if only a release up to 0.6.0 has served it.
-    last: Option<LastServed>,
+    pub(crate) last: Option<LastServed>,
 }
 
 /// The service that has served an address last.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-struct LastServed {
+pub(crate) struct LastServed {
     /// `None` once the service of this name has another address.
-    name: Option<String>,
+    pub(crate) name: Option<String>,
     /// The file of its keys; relative if that is in the state directory, which may move.
-    key_file: PathBuf,
+    pub(crate) key_file: PathBuf,
     /// Whether that file has credentials.
-    has_credentials: bool,
+    pub(crate) has_credentials: bool,
     /// Whether that file was sealed.
-    is_sealed: bool,
+    pub(crate) is_sealed: bool,
     /// Whether the process was a node of a cluster.
-    is_node: bool,
+    pub(crate) is_node: bool,
     /// Whether the operator has not removed the service since.
-    is_configured: bool,
-    taken_out: Vec<TakenOutBackend>,
+    pub(crate) is_configured: bool,
+    pub(crate) taken_out: Vec<TakenOutBackend>,
 }
 
 /// The records of all addresses that a state directory has served. No address ever leaves them.
@@ -87,13 +86,13 @@ struct LastServed {
 pub(crate) struct ServedAddresses {
     /// Whether `records` may be incomplete: the state directory was in use without them.
     has_unknown: bool,
-    records: BTreeMap<String, AddressRecord>,
+    pub(crate) records: BTreeMap<String, AddressRecord>,
 }
 
 /// What the record of its address means for a service that begins.
 #[derive(Default)]
 pub(crate) struct Inherited {
-    pub(crate) stems: Stems,
+    pub(crate) stems: FileStems,
     /// The backends that the operator has taken out.
     pub(crate) taken_out: Vec<TakenOutBackend>,
     /// A warning for the status, if an earlier start may have revealed the address's location.
@@ -102,26 +101,26 @@ pub(crate) struct Inherited {
 
 /// The stems of an address's [`files`].
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Stems {
+pub(crate) struct FileStems {
     pub(crate) clients: String,
     pub(crate) publisher: String,
 }
 
 impl ServedAddresses {
     /// Returns the stems of the address `onion`, which the service `name` serves.
-    pub(crate) fn stems(&self, state_dir: &Path, name: &str, onion: &str) -> Stems {
-        Stems {
+    pub(crate) fn stems(&self, state_dir: &Path, name: &str, onion: &str) -> FileStems {
+        FileStems {
             clients: self.stem(FileGroup::Clients, state_dir, name, onion),
             publisher: self.stem(FileGroup::Publisher, state_dir, name, onion),
         }
     }
 
     /// Adds the protections of `service` to the record of its address.
-    fn protect(
+    pub(crate) fn protect(
         &mut self,
         service: &ServiceConfig,
         onion: &str,
-        stems: Stems,
+        stems: FileStems,
     ) -> &mut AddressRecord {
         let mode = match service.settings.single_onion {
             Some(_) => ServedMode::SingleOnion,
@@ -147,7 +146,7 @@ impl ServedAddresses {
 }
 
 /// Records the protections with which a configured service is about to serve its address. If that
-/// write fails, the [`recorder`] repeats it.
+/// write fails, the `recorder` repeats it.
 ///
 /// # Errors
 /// Fails if the address would lose a protection. That comparison is repeated here, because a key
@@ -159,7 +158,7 @@ pub(crate) fn begin(
 ) -> Result<Inherited, String> {
     let _one_at_a_time = WRITING.lock();
     let served = ServedAddresses::load(state_dir)?;
-    if let Some(text) = compare::refusal(&served, state_dir, service, onion) {
+    if let Some(text) = protections::refusal(&served, state_dir, service, onion) {
         return Err(text);
     }
     let name = &service.settings.name;
@@ -185,7 +184,7 @@ pub(crate) fn begin_added(state_dir: &Path, service: &ServiceConfig, onion: &str
     let served = ServedAddresses::load(state_dir).unwrap_or_default();
     let warning = served.warning(service, onion);
     let name = &service.settings.name;
-    let stems = Stems { clients: name.clone(), publisher: name.clone() };
+    let stems = FileStems { clients: name.clone(), publisher: name.clone() };
     Inherited { stems, warning, ..Inherited::default() }
 }
 

@@ -135,8 +135,9 @@ pub(crate) fn set_verdict(
         generation.close_circuit(circuit);
     }
     let closes_on_ban = |listener: &&Arc<ClientListener>| {
-        let has_same_name =
-            |generation: &&Arc<ServiceShared>| generation.name() == listener.config().service;
+        let has_same_name = |generation: &&Arc<ServiceShared>| {
+            [generation.name(), generation.first_name()].contains(&&*listener.config().service)
+        };
         // Use the setting of the listener's service. Take it from the running generation, or from
         // the draining generations if no generation is running.
         match served.iter().find(has_same_name) {

@@ -130,13 +130,14 @@ impl Listeners {
             if registry.common().overload.is_refusing() {
                 return None;
             }
-            // `served` lacks a service that was renamed or that drains. So also search
-            // `generations`, which has each service with its older configurations too.
+            // `served` lacks a service that drains, and a C tor daemon may still use the name
+            // that a service had before a reload.
             let served = registry.configured();
             let generations = registry.all_configured();
             let mut candidates = served.iter().chain(generations.iter().rev());
             candidates
                 .find(|shared| shared.name() == service)
+                .or_else(|| generations.iter().rfind(|shared| shared.first_name() == service))
                 .map(|shared| Arc::clone(&shared.proxy))
         });
         let mut configs = configs.to_vec();

@@ -7,7 +7,7 @@ use rustbalance_vault::{CredentialsError, KeyError, KeyFormatError};
 
 use crate::change_lock::ChangeError;
 use crate::keys::vault::VaultError;
-use crate::services::registry::MakeError;
+use crate::make_error::MakeError;
 
 /// Why received keys were not accepted.
 #[derive(Debug, thiserror::Error)]

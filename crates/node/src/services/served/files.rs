@@ -75,14 +75,14 @@ impl ServedAddresses {
     }
 
     /// Returns an address whose files have this stem.
-    pub(super) fn owner(&self, group: FileGroup, stem: &str) -> Option<&String> {
+    pub(crate) fn owner(&self, group: FileGroup, stem: &str) -> Option<&String> {
         let mut records = self.records.iter();
         records.find(|(_, record)| group.stem_in(record) == Some(stem)).map(|(onion, _)| onion)
     }
 
     /// Whether files have this stem, and no record says whose they are. Earlier releases have left
     /// such files.
-    pub(super) fn has_unowned(&self, group: FileGroup, state_dir: &Path, stem: &str) -> bool {
+    pub(crate) fn has_unowned(&self, group: FileGroup, state_dir: &Path, stem: &str) -> bool {
         self.owner(group, stem).is_none() && group.exists(state_dir, stem)
     }
 

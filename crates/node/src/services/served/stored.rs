@@ -63,7 +63,8 @@ impl ServedAddresses {
         })
     }
 
-    pub(super) fn store(&self, state_dir: &Path) -> io::Result<()> {
+    /// Replaces the file. The caller holds [`WRITING`](super::WRITING).
+    pub(crate) fn store(&self, state_dir: &Path) -> io::Result<()> {
         let mut stored =
             StoredAddresses { has_unknown: self.has_unknown, ..StoredAddresses::default() };
         for (onion, record) in self.records.clone() {

@@ -11,14 +11,14 @@ use rustbalance_onion::publish::revision::{pow_directory, published_file, revisi
 use rustbalance_onion::service::clients::ClientList;
 
 use super::files::{FileGroup, name_after_services};
-use super::{LinkRoute, REVEALED, ServedAddresses, ServiceConfig, Stems, begin, compare};
+use super::{FileStems, LinkRoute, REVEALED, ServedAddresses, ServiceConfig, begin, protections};
 
 /// An address that the specification has as its example.
 const ONION: &str = "pg6mmjiyjmcrsslvykfwnntlaru7p5svn6y2ymmju6nubxndf4pscryd.onion";
 
 fn refusal(state: &Path, service: &ServiceConfig, onion: &str) -> Option<String> {
     ServedAddresses::load(state)
-        .map_or_else(Some, |served| compare::refusal(&served, state, service, onion))
+        .map_or_else(Some, |served| protections::refusal(&served, state, service, onion))
 }
 
 fn anonymous(name: &str) -> ServiceConfig {
@@ -113,7 +113,7 @@ fn a_route_may_only_hide_more_of_the_machine() {
 /// into its files, and has to find just that again.
 #[test]
 fn an_address_finds_its_own_files_under_any_name() {
-    let files = |state: &Path, Stems { clients, publisher }: &Stems| {
+    let files = |state: &Path, FileStems { clients, publisher }: &FileStems| {
         let effort = pow_directory(state, publisher).join("effort.json");
         let list = ClientList::path(state, clients);
         [revisions_file(state, publisher), published_file(state, publisher), list, effort]

@@ -15,12 +15,12 @@ use rustbalance_types::sync::Mutex;
 use rustbalance_vault::unlock::KeySource;
 use tokio::sync::watch;
 
-use super::compare::{Comparison, has_membership};
-use super::{LastServed, ServedAddresses, WRITING};
 use crate::change_lock::ChangeLock;
 use crate::keys::vault::{Vault, source};
+use crate::preflight::compare::{AddressComparison, has_membership};
 use crate::run_command::{ChangeKind, RunCommand};
 use crate::services::registry::{ServiceRegistry, ServiceShared};
+use crate::services::served::{LastServed, ServedAddresses, WRITING};
 
 /// The warning for an address whose sealed key has become plain.
 const UNSEALED: &str = "its key was sealed, and is now plain on the disk: `rustbalance vault seal` \
@@ -33,7 +33,7 @@ pub(crate) struct Recorder {
     change_lock: Arc<ChangeLock>,
     config: watch::Receiver<Arc<FullConfig>>,
     /// The result for the configuration in force. Written by the start and by a reload.
-    comparison: Mutex<Comparison>,
+    comparison: Mutex<AddressComparison>,
     /// Held during a write. Has what was written last; `None` after a failure or a reload.
     written: Mutex<Option<BTreeMap<String, LastServed>>>,
     /// The addresses whose sealed keys have become plain. Written by [`Recorder::write`].
@@ -46,7 +46,7 @@ impl Recorder {
         vault: &Arc<Vault>,
         change_lock: &Arc<ChangeLock>,
         config: watch::Receiver<Arc<FullConfig>>,
-        comparison: Comparison,
+        comparison: AddressComparison,
     ) -> Recorder {
         Recorder {
             registry: Arc::clone(registry),
@@ -60,7 +60,7 @@ impl Recorder {
     }
 
     /// Takes the result for the configuration that a reload has applied, and writes. Blocks.
-    pub(crate) fn reconfigure(&self, comparison: Comparison) {
+    pub(crate) fn reconfigure(&self, comparison: AddressComparison) {
         let mut written = self.written.lock();
         *self.comparison.lock() = comparison;
         *written = None;
