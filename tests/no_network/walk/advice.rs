@@ -99,8 +99,11 @@ fn is_plain(word: &str) -> bool {
     word.chars().all(|letter| letter.is_ascii_alphabetic() || "_-.[]".contains(letter))
 }
 
-/// Puts a line of TOML into the table that `reason` names.
+/// Puts a line of TOML into the table that `reason` names, or removes a key if it says so.
 fn with_line(configuration: &Configuration, line: &str, reason: &str) -> Option<Configuration> {
+    if line == "direct_links" && reason.contains("remove `direct_links`") {
+        return configuration.edited(&["direct-links", "off"], 0);
+    }
     let (key, value) = line.parse::<toml::Table>().ok()?.into_iter().next()?;
     let mut quoted = reason.split('"').skip(1).step_by(2);
     let name = quoted.find(|name| configuration.service(name).is_some());

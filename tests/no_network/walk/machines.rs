@@ -48,7 +48,7 @@ impl Walk {
     }
 
     pub(super) fn leave(&mut self) -> Option<bool> {
-        let was_node = self.status()["cluster"]["id"].is_string();
+        let was_node = !self.status()["cluster"].is_null() && self.model.is_member;
         let answer = self.ask("cluster leave").filter(|_| was_node)?;
         // One that fails may still have gone far enough.
         self.end_membership();
