@@ -433,7 +433,7 @@ mod tests {
         status["services"][0]["backends"][0]["last_error"] = json!("refused: Permission denied");
         let status = testing::status(status);
         let text = format_status(&status);
-        let reachable = "Reachable?       no; failing step: backend (none?is up); \
+        let reachable = "Reachable?       no; failing step: backend (none\\nis up); \
                          last served: not yet;";
         assert_eq!(text.lines().nth(3), Some(reachable), "{text}");
         assert_eq!(text.lines().nth(4).map(str::trim), Some("failed in 5 min: 15 of 15 (100%)"));

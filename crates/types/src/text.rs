@@ -1,11 +1,14 @@
 //! Keeps text from elsewhere to one line of a message, and from controlling a terminal.
 
+use unicode_normalization::char::is_combining_mark;
+
 /// Whether `character` is visible or a plain space. Control characters are not, and neither are
 /// Unicode's direction overrides, line separators and characters without width.
 pub fn is_printable(character: char) -> bool {
-    // `escape_debug` leaves a printable character unchanged. But it escapes a combining mark at the
-    // start of a string, so an `a` is put in front.
-    matches!(character, ' '..='~') || format!("a{character}").escape_debug().count() == 2
+    // `escape_debug` leaves a printable character unchanged, except for quotes and accents.
+    matches!(character, ' '..='~')
+        || character.escape_debug().len() == 1
+        || is_combining_mark(character)
 }
 
 /// Returns `text` with an escape in place of each character that is not [printable](is_printable).

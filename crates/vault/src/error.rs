@@ -168,8 +168,8 @@ pub enum KeyError {
     /// There is no such file.
     #[error(
         "key {path}: there is no such file; the nearest folder that exists is {nearest}; correct \
-         the path; or copy an existing service's key there with `rustbalance key import`; or make \
-         a new key, which is a new onion address: `{make}`",
+         the path; or make a new key, which is a new onion address: `{make}`; or copy an existing \
+         service's key there, as `rustbalance key import --help` says",
         path = .path.display(), nearest = .nearest.display(),
         make = new_key_command(.path, .nearest)
     )]

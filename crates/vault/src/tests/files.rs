@@ -170,9 +170,10 @@ fn a_path_that_leads_nowhere_names_the_folder_that_is_there() {
     let absent = directory.path().join("absent.key");
     let text = refusal(&absent);
     assert!(text.contains(&format!("nearest folder that exists is {near};")), "{text}");
-    let remedies = "correct the path; or copy an existing service's key there with \
-                    `rustbalance key import`; or make a new key";
-    assert!(text.contains(remedies), "{text}");
+    for remedy in ["correct the path; or make a new key", "or copy an existing service's key there"]
+    {
+        assert!(text.contains(remedy), "{text}");
+    }
     assert!(text.contains(&format!("`rustbalance key new {}`", absent.display())), "{text}");
     let far = directory.path().join("kyes/shop/master.key");
     let text = refusal(&far);

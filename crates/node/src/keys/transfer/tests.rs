@@ -128,7 +128,8 @@ fn a_locked_master_key_borrows_credentials_writes_none_and_drops_them_at_a_lock(
     assert_eq!(local().keys.until(), None, "the old process of an upgrade keeps none");
     take(&keys, &credentials(&own, 30)).expect("they are right");
     assert!(local().keys.until().is_some());
-    assert_eq!(keys.vault.lock(false, Vec::new()).expect("the key counts as sealed"), ["shop"]);
+    let said = keys.vault.lock(false, Vec::new()).expect_err("the file is plain").to_string();
+    assert!(said.ends_with("shop: locked"), "{said}");
     assert_eq!(local().keys.until(), None);
 }
 

@@ -41,7 +41,7 @@ fn an_address_that_was_anonymous_needs_its_confirmation_each_time_that_it_was() 
     assert_eq!(refused(ONION), None);
     for _ in 0..2 {
         begin(state, &anonymous("main"), ONION).expect("anonymous is allowed");
-        assert!(refused(ONION).is_some_and(|why| why.contains("\" was ")));
+        assert!(refused(ONION).is_some_and(|why| why.contains("it was ")));
         assert_eq!(refused("another.onion"), None);
         assert!(begin(state, &single(&[]), ONION).is_err());
         begin(state, &single(&[ONION]), ONION).expect("the address is confirmed");

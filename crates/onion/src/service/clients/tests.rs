@@ -219,6 +219,7 @@ fn a_client_that_a_renamed_service_lacks_is_shut_out_in_both_processes() {
     let older = service(place.path());
     older.clients.add("bob", generate().0).expect("the name is free");
     let old_process = service(place.path());
+    std::fs::create_dir(place.path().join("empty")).expect("there is room");
     let newer = generation("renamed", Some(place.path().join("empty")));
     newer.configure_clients(&older, place.path(), "main").expect("all files are right");
     old_process.clients.import(&newer.clients.export().expect("the service is private"));
