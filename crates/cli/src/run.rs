@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rustbalance_config::{FullConfig, trust_group};
-use rustbalance_node::{BinaryOptions, PassedSockets, Progress, Running};
+use rustbalance_node::{BinaryOptions, ErrorKind, PassedSockets, Progress, Running};
 use rustbalance_types::clock;
 use rustbalance_types::redact::REDACTED;
 
@@ -27,6 +27,10 @@ use crate::signals::{BlockedSignals, SignalCommand, Signals};
 use crate::systemd::{Notifier, feed_watchdog, hang_timeout, is_supervised};
 use crate::upgrade::{ReportSender, is_reloading, wait_for_reload};
 use crate::{allocator, configuration, log_writer, passed, passphrase, target};
+
+/// Follows a refusal that may name a line of a configuration, if the process has none.
+const NO_FILE_ADVICE: &str =
+    "this command names no configuration: give one with --config, or choose another --state-dir";
 
 enum Failure {
     /// The configuration is wrong: one sentence for each mistake.
@@ -112,7 +116,9 @@ fn serve(
         if error.is_transient() {
             Failure::Failed(error.to_string())
         } else {
-            Failure::Config(error.problems().to_vec())
+            let lacks_file = args.config.is_none() && error.kind() == ErrorKind::Key;
+            let advice = lacks_file.then(|| NO_FILE_ADVICE.to_owned());
+            Failure::Config(error.problems().iter().cloned().chain(advice).collect())
         }
     })?;
     let serving = async {

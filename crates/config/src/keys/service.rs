@@ -171,8 +171,8 @@ table! {
 table! {
     /// Who may reach the service: without `directory`, everybody who knows the address.
     RawClients "[service.clients]", Uncommented, of ServiceConfig {
-        /// Makes the service private: only clients with a `NAME.auth` file in this directory, in C
-        /// tor's format, can read its descriptor. An empty directory admits no one.
+        /// Makes the service private: only the clients of `client add`, and those whose `NAME.auth`
+        /// file in C tor's format you put into this directory, can read its descriptor.
         directory: Text = unset("none: the service is public", "\"clients\""), Reload,
             |service| service.settings.clients_directory.as_deref();
 

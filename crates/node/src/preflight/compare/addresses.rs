@@ -107,6 +107,8 @@ impl<'a> Addresses<'a> {
         // An upgrade that has failed leaves a stem, although it has served nothing.
         let has_ended =
             !self.before.contains_key(onion) && (record.last.is_some() || record.stem.is_none());
+        // Points show that an earlier release has served the address since.
+        let has_ended = has_ended && !has_stored_points(&self.config.state_dir, onion);
         let is_named = service.key_path.is_some() || service.credentials_path.is_some();
         let name = service.settings.name.as_str();
         if !has_ended || is_named || service.has_clusters_key || name == DASHBOARD_SERVICE {
