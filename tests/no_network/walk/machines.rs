@@ -14,6 +14,10 @@ impl Walk {
             self.edit(self.configuration().edited(&["cluster-table", "on"], 0)?);
             self.perform("restart");
         }
+        // A running node stays in its cluster even if the operator has deleted `cluster.json`.
+        if self.status()["cluster"]["id"].is_string() {
+            return None;
+        }
         let is_done = self.ask("cluster init")?.code == 0;
         self.model.is_member |= is_done;
         Some(is_done)
