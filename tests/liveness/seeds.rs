@@ -219,7 +219,8 @@ fn run_in_process(seed: u64) -> Result<String, String> {
     let output = command.env("RUSTBALANCE_TEST_SEED", seed.to_string()).output();
     let output = output.expect("the test can be started");
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    let text = Vec::from_iter(text.lines().filter(|line| !line.starts_with("test result")));
+    // The harness's own lines tell how long the test has taken.
+    let text = Vec::from_iter(text.lines().filter(|line| !line.starts_with("test ")));
     if output.status.success() { Ok(text.join("\n")) } else { Err(text.join("\n")) }
 }
 
