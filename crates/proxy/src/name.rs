@@ -5,7 +5,7 @@
 //! A failed look-up keeps the known addresses.
 //!
 //! The resolver may complete a name with a search domain, and a wildcard there would send visitors'
-//! requests to a stranger. So a public address counts only if [`origin`] can confirm it.
+//! requests to an unknown server. So a public address counts only if [`origin`] can confirm it.
 //!
 //! Streams do not trigger look-ups, so an observer of DNS queries cannot see when clients arrive.
 //! The one exception is a stream that finds the backend down: look-ups then become more frequent,

@@ -89,7 +89,7 @@ pub(crate) struct ServedAddresses {
     pub(crate) records: BTreeMap<String, AddressRecord>,
 }
 
-/// What the record of its address means for a service that begins.
+/// The parts of an address's record that a service needs when it begins.
 #[derive(Default)]
 pub(crate) struct Inherited {
     pub(crate) stems: FileStems,

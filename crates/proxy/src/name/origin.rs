@@ -98,7 +98,7 @@ pub(super) async fn trusted_addresses(host: &str, port: u16) -> io::Result<Vec<S
     }
     if found.is_empty() {
         return Err(io::Error::other(
-            "only a search domain gives it an address, which is public and may be a stranger's; \
+            "only a search domain gives it an address, which is public and may be anybody's; \
              if that server is yours, write its full name or its address",
         ));
     }

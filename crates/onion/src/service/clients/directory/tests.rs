@@ -120,7 +120,7 @@ fn a_list_that_was_stored_without_owners_admits_the_same_clients() {
     });
     for (service, key) in SERVICES.into_iter().zip(keys) {
         let path = ClientList::path(state, service);
-        let mut list = ClientList::load(&path).expect("the list is right").expect("it was stored");
+        let mut list = ClientList::load(&path).expect("the file parses").expect("a list is stored");
         list.has_owners = false;
         list.tokens = BTreeMap::new();
         list.skipped = BTreeSet::new();
