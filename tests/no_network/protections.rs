@@ -5,7 +5,9 @@ use std::net::TcpListener;
 use kit::{Config, Json as _, Process, Program, assert_has, assert_lacks};
 use support::seccomp::without_connections;
 
-use crate::common::{RECIPIENT, assert_no_start, configured, hello, listener, service, stop};
+use crate::common::{
+    RECIPIENT, assert_no_start, configured, hello, listener, service, stop, with_input,
+};
 use crate::reload::reload;
 
 /// Gives the service another name, and the key that it has made under its first.
@@ -288,11 +290,11 @@ fn a_backend_stays_out_over_a_kill_and_a_rename_until_it_is_ready() {
 
 #[test]
 fn a_sealed_key_does_not_become_plain_in_silence() {
-    let place = configured(hello().service("key = 'sealed.key'").set("vault.unlock", "wait"));
-    place.new_key("plain.key");
-    place.rustbalance(format!("key seal plain.key sealed.key --recipient {RECIPIENT}")).ok();
-    stop(&Process::start(&place));
-    let process = hello().service("key = 'plain.key'").start_offline_in(&place);
+    let process = hello().start_offline();
+    process.place.shell("cp -p state/main.key plain.key");
+    with_input(process.command("vault seal --passphrase-fd 0"), "correct horse\n").ok();
+    process.kill();
+    let process = hello().service("key = 'plain.key'").start_offline_in(&process.place);
     assert_has(process.main()["reason"].text(), &["was sealed", "`rustbalance vault seal`"]);
     process.wait_for_log("was sealed, and is now plain", 90);
 }

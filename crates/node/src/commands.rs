@@ -96,7 +96,7 @@ impl CommandRunner {
     }
 
     async fn dispatch(&self, command: AdminCommand) {
-        let Components { registry, turbo, hydra, added, vault, cluster, .. } =
+        let Components { registry, recorder, turbo, hydra, added, vault, cluster, .. } =
             &self.process.components;
         let traffic = &self.traffic;
         match command {
@@ -134,7 +134,9 @@ impl CommandRunner {
             }
             AdminCommand::ListServices((), reply) => reply.send(Ok(services::list(added))),
             AdminCommand::Seal(passphrase, reply) => {
-                reply.send(blocking(vault, |vault| vault::seal(vault, passphrase)).await);
+                let recorder = Arc::clone(recorder);
+                let seal = move |vault: &_| vault::seal(vault, &recorder, passphrase);
+                reply.send(blocking(vault, seal).await);
             }
             AdminCommand::Vault(command, reply) => {
                 reply.send(blocking(vault, |vault| vault::command(vault, command)).await);

@@ -6,12 +6,16 @@ use rustbalance_admin::{
 use rustbalance_vault::sealed::Passphrase;
 
 use crate::keys::vault::{Vault, VaultError};
+use crate::recorder::Recorder;
 
 pub(super) fn seal(
     vault: &Vault,
+    recorder: &Recorder,
     passphrase: Option<SecretText>,
 ) -> Result<SealAnswer, AdminError> {
-    vault.seal(parse(passphrase)?.as_ref())
+    let answer = vault.seal(parse(passphrase)?.as_ref());
+    recorder.write_or_warn();
+    answer
 }
 
 pub(super) fn command(vault: &Vault, command: VaultCommand) -> Result<VaultAnswer, AdminError> {
